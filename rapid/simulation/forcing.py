@@ -95,8 +95,9 @@ class Forcing(RandomWorld):
         world = self.world
 
         def is_stuck() -> bool:
-            view = world.view_of(pinned)
-            return view is not None and not world.has_quorum(view)
+            process = world.processes_of(pinned)[-1]
+            view = process.configuration
+            return process.live and view is not None and not world.has_quorum(view)
 
         if world.run_until(lambda: not is_stuck(), 60.0) or not self.was_rejected():
             return False

@@ -56,6 +56,7 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (Forcing, 4),
     (Forcing, 6),
     (Forcing, 800059),
+    (Forcing, 14000429),
     (Mistaken, 0),
     (Mistaken, 1),
     (Mistaken, 2),
