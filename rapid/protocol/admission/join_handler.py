@@ -246,7 +246,9 @@ class JoinHandler:
         """Forward a joiner's request to its observers, which saves the joiner the connections to them."""
         assert self._epoch is not None, "only a member relays"
         mine, joiner = self._epoch.configuration, request.member
-        if not self._join_relay.add(RelayedJoiner(joiner, request.version, token), now):
+        if not self._join_relay.add(
+            RelayedJoiner(joiner, request.version, token), now, forwarded=mine.size > 1
+        ):
             self._outbox.stats["dropped:joiner"] += 1
             return
         passed_on = replace(request, sender=self._me, relay=False)

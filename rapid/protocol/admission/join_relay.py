@@ -39,14 +39,15 @@ class JoinRelay:
         relayed = self._relayed.get(endpoint)
         return relayed if relayed is not None and relayed.member.node_id == node_id else None
 
-    def add(self, relayed: RelayedJoiner, now: float) -> bool:
+    def add(self, relayed: RelayedJoiner, now: float, *, forwarded: bool = True) -> bool:
         """Remember a joiner, and return whether to forward its request; False when there are too many.
 
-        The joiner then asks its observers itself.
+        The joiner then asks its observers itself. A request that is not ``forwarded`` to other members takes
+        memory, but does not count against ``RELAYS``.
         """
         if now >= self._period_ends:
             self._relays, self._period_ends = 0, now + PERIOD
-        if self._relays >= RELAYS:
+        if forwarded and self._relays >= RELAYS:
             return False
         endpoint = relayed.member.endpoint
         before = self._relayed.get(endpoint)
@@ -55,7 +56,7 @@ class JoinRelay:
         if grown > self._room:
             return False
         self._room -= grown
-        self._relays += 1
+        self._relays += forwarded
         self._relayed[endpoint] = relayed
         return True
 

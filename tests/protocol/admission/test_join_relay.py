@@ -61,3 +61,15 @@ def test_the_number_of_requests_relayed_in_a_second_is_limited(monkeypatch: pyte
     assert sponsorship.add(relayed(2), 6.0)
     assert not sponsorship.add(relayed(2), 6.999)
     assert sponsorship.add(relayed(2), 7.0)
+
+
+def test_requests_that_go_to_no_other_member_are_limited_by_memory_only(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(join_relay, "RELAYS", 1)
+    relay = JoinRelay(room=3 * memory_size.JOINER)
+    assert relay.add(relayed(0), 5.0, forwarded=False)
+    assert relay.add(relayed(1), 5.0)
+    assert not relay.add(relayed(2), 5.0)
+    assert relay.add(relayed(2), 5.0, forwarded=False)
+    assert not relay.add(relayed(3), 5.0, forwarded=False)

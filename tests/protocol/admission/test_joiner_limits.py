@@ -27,6 +27,7 @@ from rapid.protocol.messages import ObserveRequest
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import Send
 from rapid.settings import Settings
+from rapid.simulation import World
 from tests.protocol.fakes import CLUSTER, epoch_of, named, say, up
 from tests.protocol.harness import Net, agree, at, view
 
@@ -370,3 +371,16 @@ def test_so_many_joiners_are_relayed_in_a_while(monkeypatch: pytest.MonkeyPatch)
         relayed += [message.member for message in sent if isinstance(message, ObserveRequest)]
     assert set(relayed) == {named(100), named(101)}
     assert node.stats["dropped:joiner"] == 3
+
+
+def test_a_single_member_admits_more_joiners_at_once_than_it_would_relay(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(join_relay, "RELAYS", 5)
+    world = World(1)
+    first, *_ = world.add_members(20)
+    world.start(first)
+    world.expect_agreement(1.0)
+    world.start()
+    world.expect_agreement(30.0)
+    assert [view.configuration.size for view in world.processes_of(first)[0].views] == [1, 20]
