@@ -352,3 +352,9 @@ def test_the_check_finds_a_forbidden_module_that_is_loaded(tmp_path: Path) -> No
     planted(tmp_path, overlay__bad="import asyncio.events", overlay__good="import bisect")
     assert loaded_by(["rapid.overlay.good"], tmp_path) == []
     assert loaded_by(["rapid.overlay.bad"], tmp_path) == ["asyncio"]
+
+
+def test_no_file_of_the_core_has_more_than_450_lines() -> None:
+    files = [file for package in BELOW for file in (PACKAGE / package).rglob("*.py")]
+    assert files
+    assert [file.name for file in files if len(file.read_text(encoding="utf-8").splitlines()) > 450] == []

@@ -133,9 +133,8 @@ class JoinAttempt:
         if self._asked_version is None:
             self.due = inf
             return False
-        self._withdrawn_until = now + (
-            OBSERVE_ATTEMPTS * self._settings.join_attempt_timeout if waits else 0.0
-        )
+        timeout = OBSERVE_ATTEMPTS * self._settings.join_attempt_timeout
+        self._withdrawn_until = now + timeout if waits else now
         self._tell_departure(now)
         return True
 
@@ -265,8 +264,7 @@ class JoinAttempt:
         return None
 
     def foreign(self, reply: JoinReply, now: float) -> Outcome | None:
-        """Handle the answer of a cluster with another name. The seed is ignored, unless all seeds answer
-        so."""
+        """Ignore a seed whose cluster has another name, and give up when all seeds answer so."""
         asked = self._asked.pop(reply.attempt, None)
         if asked is None:
             return None
@@ -303,8 +301,7 @@ class JoinAttempt:
         return None
 
     def _found_no_member(self, reply: JoinReply, asked: Asked | None, now: float) -> Outcome | None:
-        """Handle the answer of a process outside a cluster. With enough votes this process founds the
-        cluster.
+        """Handle the answer of a process outside a cluster, and found one when there are enough votes.
 
         A process that was evicted names members of its former cluster, and this one asks them as well.
         """
@@ -323,8 +320,7 @@ class JoinAttempt:
         return None
 
     def _tell_departure(self, now: float) -> None:
-        """Tell the members that were asked that this process has given up, or request the view if it was
-        admitted."""
+        """Notify the members that were asked of the departure, or request the view after an admission."""
         assert self._asked_version is not None, "it has asked somebody"
         assert self._withdrawn_until is not None, "it has given up"
         if self._admitted is not None:
