@@ -168,7 +168,7 @@ class CutDetector:
                     self._place(known, others)
         self._changed = True
         self._place(process, reports)
-        return alert._replace(subject=reports.subject, rings=new)
+        return Alert(alert.observer, reports.subject, status, new, alert.reason, alert.revision)
 
     def split_by_observer(self, alert: Alert) -> list[Alert]:
         """Split a valid alert that combines several observers' reports into one alert for each observer."""

@@ -8,7 +8,7 @@ from rapid.detection.alert import Alert, Status
 from rapid.overlay.cut import described
 from rapid.overlay.member import Endpoint, Member, NodeId
 
-UP, LEAVING, WITHDRAWN = Status.UP, Status.LEAVING, Status.WITHDRAWN
+UP, DOWN, LEAVING, WITHDRAWN = Status.UP, Status.DOWN, Status.LEAVING, Status.WITHDRAWN
 UPDATED, UNREACHABLE = Status.UPDATED, Status.UNREACHABLE
 """Aliases, because an access through the enum class takes a call before Python 3.12."""
 Process = tuple[Endpoint, NodeId]
@@ -37,9 +37,9 @@ class SubjectReports:
 
     def __init__(self, subject: Member, status: Status, ring_observers: tuple[Endpoint, ...]) -> None:
         self.subject: Member = subject
-        self.change = status if status is UP or status is UPDATED else Status.DOWN
+        self.change = status if status is UP or status is UPDATED else DOWN
         """What the reports lead to: UP, UPDATED, or DOWN for a removal."""
-        self.removes: bool = self.change is Status.DOWN
+        self.removes: bool = self.change is DOWN
         self.ring_observers: tuple[Endpoint, ...] = ring_observers
         self.observers: dict[Endpoint, int] = rings_by_observer(ring_observers) if self.removes else {}
         """Each observer of a member that may be removed, with the bitmap of its rings."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Generator, Iterable
 from dataclasses import replace
 from functools import cached_property
+from itertools import filterfalse
 
 import xxhash
 
@@ -48,6 +49,7 @@ class Configuration:
         self.cluster_id = cluster_id
         self.version = version
         self.rings = rings
+        self.size: int = len(by_endpoint)
         self._by_endpoint = by_endpoint
         self._non_voters = (
             sum(not member.votes for member in by_endpoint.values()) if non_voters is None else non_voters
@@ -90,10 +92,6 @@ class Configuration:
     @property
     def k(self) -> int:
         return len(self.rings)
-
-    @property
-    def size(self) -> int:
-        return len(self._by_endpoint)
 
     @property
     def endpoints(self) -> tuple[Endpoint, ...]:
@@ -161,11 +159,11 @@ class Configuration:
 
     @cached_property
     def _voter_index(self) -> dict[Endpoint, int]:
-        return {endpoint: at for at, endpoint in enumerate(self.voters)}
+        return self._index if self.all_vote else {endpoint: at for at, endpoint in enumerate(self.voters)}
 
     def voter_index(self, endpoint: Endpoint) -> int | None:
         """The member's index among the voters; None when it does not vote."""
-        return self._index.get(endpoint) if self.all_vote else self._voter_index.get(endpoint)
+        return self._voter_index.get(endpoint)
 
     def voting_subjects(self, endpoint: Endpoint) -> tuple[Endpoint, ...]:
         """The nearest voter before this member on each ring. As :meth:`subjects` do for all members, they
@@ -223,6 +221,10 @@ class Configuration:
     def __contains__(self, endpoint: object) -> bool:
         return endpoint in self._by_endpoint
 
+    def absent_from(self, other: Configuration) -> list[Endpoint]:
+        """The addresses of this configuration that the other one does not have, in ring-0 order."""
+        return list(filterfalse(other._by_endpoint.__contains__, self.rings[0].endpoints))
+
     def includes(self, member: Member) -> bool:
         """Whether this very process is a member, whatever its metadata and its vote."""
         known = self._by_endpoint.get(member.endpoint)
@@ -257,12 +259,14 @@ class Configuration:
     def _neighbours(
         self, endpoint: Endpoint, forward: Neighbour, backward: Neighbour
     ) -> tuple[Endpoint, ...]:
+        if self.size <= 1:  # as for all joiners of a new cluster
+            return () if endpoint in self._by_endpoint else self.endpoints * self.k
         turned = self._backward if endpoint in self._by_endpoint else None
-        found = (
+        found = [
             (backward if number == turned else forward)(ring, key, endpoint)
             for number, (ring, key) in enumerate(zip(self.rings, ring_keys(endpoint, self.k), strict=True))
-        )
-        return tuple(neighbour for neighbour in found if neighbour is not None)
+        ]
+        return tuple(filter(None, found))
 
     def _remember(self, found: Neighbours, endpoint: Endpoint, neighbours: tuple[Endpoint, ...]) -> None:
         """Every alert about one subject asks for the same; bounded, since joiners can be anyone."""

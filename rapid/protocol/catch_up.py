@@ -157,10 +157,9 @@ class CatchUp:
 
     def compare(self, peer: Endpoint, digest: int, epoch: Epoch) -> None:
         """Exchange all entries with a peer whose digest differs twice in a row, while neither has changed."""
-        if not (epoch.votes and epoch.configuration.votes(peer)):
-            return  # members without a vote do not receive the gossip of others
         mine = epoch.gossip.digest
-        if digest == mine:
+        # members without a vote do not receive the gossip of others
+        if digest == mine or not (epoch.votes and epoch.configuration.votes(peer)):
             self._unequal.pop(peer, None)
         elif self._unequal.get(peer) != (mine, digest):  # entries may be on their way
             self._unequal[peer] = (mine, digest)

@@ -21,10 +21,9 @@ class KnownPeers:
         """Remember the members that the new view no longer has."""
         if before is None or before is after:
             return
-        for endpoint in before.endpoints:
-            if endpoint not in after:
-                self._past.pop(endpoint, None)
-                self._past[endpoint] = None
+        for endpoint in before.absent_from(after):
+            self._past.pop(endpoint, None)
+            self._past[endpoint] = None
         while len(self._past) > PAST_LIMIT:
             del self._past[next(iter(self._past))]
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from math import inf
 
 from rapid.detection.alert import Status
-from rapid.detection.monitor import CheckSubject, Faulty, ProbeSubject, Step
+from rapid.detection.monitor import CheckSubject, ProbeSubject, Step
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
@@ -96,10 +96,14 @@ class Membership:
             due = merge.due
         if (question := self.forcing.question) is not None and question.due < due:
             due = question.due
-        for part in (self.leave, self.timer, self.update, self.leasing):
-            if part is not None and part.due < due:
-                due = part.due
-        return due
+        if self.leave is not None and self.leave.due < due:
+            due = self.leave.due
+        if self.timer is not None and self.timer.due < due:
+            due = self.timer.due
+        if self.update is not None and self.update.due < due:
+            due = self.update.due
+        leasing = self.leasing.due
+        return leasing if leasing < due else due
 
     @property
     def departs(self) -> bool:
@@ -126,7 +130,7 @@ class Membership:
         if epoch.due <= now and epoch.decided is None:
             for joiner in epoch.wake(now):
                 self._join_handler.probe_joiner(joiner, now)
-        if (cut := epoch.decided) is not None:
+        if (cut := epoch.agreement.decided) is not None:
             return cut
         if epoch.quorum_lost is not self._context.quorum_lost:
             self._context.quorum_lost = epoch.quorum_lost
@@ -154,13 +158,12 @@ class Membership:
         """Carry out the steps of the monitor."""
         for step in steps:
             edge = step.edge
-            match step:
-                case ProbeSubject():
-                    self._context.probe(edge.subject, edge.sequence)
-                case CheckSubject():
-                    self._context.request_health_check(edge.subject, edge.sequence)
-                case Faulty():
-                    self.epoch.alert(edge.subject, Status.DOWN, edge.rings, now, edge.reason)
+            if isinstance(step, ProbeSubject):
+                self._context.probe(edge.subject, edge.sequence)
+            elif isinstance(step, CheckSubject):
+                self._context.request_health_check(edge.subject, edge.sequence)
+            else:
+                self.epoch.alert(edge.subject, Status.DOWN, edge.rings, now, edge.reason)
 
     # -- leaving and updates
 

@@ -50,7 +50,6 @@ class Agreement:
         gossip: Gossip,
         max_failures: int,
     ) -> None:
-        self._me = context.me
         self._settings = context.settings
         self._rng = context.rng
         self._lag = context.lag
@@ -65,6 +64,8 @@ class Agreement:
         self._proposals_size = 0
         self.proposal: Cut | None = None
         """The proposal of this member."""
+        self._removed_voters = 0
+        """How many voters that proposal removes."""
         self._ranks: dict[Rank, None] = {}
         self._rounds = 0
         """How many classic rounds this member has coordinated."""
@@ -80,6 +81,7 @@ class Agreement:
     def propose(self, cut: Cut, now: float) -> None:
         """Propose this cut, and vote for it in the fast round."""
         self.proposal = cut
+        self._removed_voters = self._configuration.count_voters(removal.endpoint for removal in cut.removed)
         self._store_proposal(cut, None, now)
         self.instance.propose(cut.digest)
         self._schedule_round(now)
@@ -152,9 +154,7 @@ class Agreement:
         for endpoint in self._detector.failing:
             index = self._configuration.voter_index(endpoint)
             silent |= 0 if index is None else 1 << index
-        removed = self.proposal.removed if self.proposal is not None else ()
-        going = sum(self._configuration.votes(removal.endpoint) for removal in removed)
-        lost = instance.fast_round_lost(silent) or going > tolerance(instance.n)
+        lost = instance.fast_round_lost(silent) or self._removed_voters > tolerance(instance.n)
         if lost and instance.highest_round == FAST.round:
             stagger = self._settings.coordinator_stagger + LAG_FACTOR * self._lag.at(now)
             self.due = min(self.due, now + self._coordinator_position() * stagger)
@@ -195,12 +195,10 @@ class Agreement:
         going = set(self._detector.failing)
         if self.proposal is not None:
             going |= {removal.endpoint for removal in self.proposal.removed}
-        position = 0
-        for endpoint in self._configuration.voters:
-            if endpoint == self._me:
-                break
-            position += endpoint not in going
-        return position
+        mine = self.instance.me
+        assert mine is not None, "only a voter coordinates"
+        indices = map(self._configuration.voter_index, going)
+        return mine - sum(index is not None and index < mine for index in indices)
 
     def _next_round_delay(self, now: float) -> float:
         """Seconds until the next round: staggered by position, longer after each round, with jitter."""

@@ -131,7 +131,7 @@ class Epoch:
     @property
     def cluster_ended(self) -> bool:
         """See :attr:`QuorumCheck.cluster_ended`."""
-        return self.decided is None and self._quorum_check.cluster_ended
+        return self._quorum_check.cluster_ended and self.decided is None
 
     @property
     def awaits_majority(self) -> bool:
@@ -222,7 +222,7 @@ class Epoch:
 
         Without a vote, this member learns from the others whether the voters have their quorum.
         """
-        if self.awaits_majority:
+        if self._quorum_check.awaits_majority:
             # the others may have been restarted, too, and await the same
             self._quorum_check.heard(peer, now)
         elif self.votes:

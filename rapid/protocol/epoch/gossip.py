@@ -11,7 +11,7 @@ import xxhash
 from rapid.consensus.instance import Statement
 from rapid.consensus.statements import Accept, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import Alert, AlertReason, Status
-from rapid.detection.subject_reports import process_of
+from rapid.detection.subject_reports import DOWN, UP, UPDATED, WITHDRAWN, process_of
 from rapid.detection.timer_lag import TimerLag
 from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import ClusterId, Endpoint, NodeId
@@ -33,7 +33,7 @@ FAILURE_BATCH_DELAY = 2
 """A failure report waits this many intervals for others, because several observers report each failure."""
 FAILURE_MIN_GAP = 4
 """Between two batches with failure reports lie at least this many intervals."""
-LAG_FACTOR = dict.fromkeys(Status, 8) | {Status.UP: 20}
+LAG_FACTOR = dict.fromkeys(Status, 8) | {UP: 20}
 """Between two batches with such alerts a member waits for its own lag times this, to spare a busy machine."""
 VOTE_LAG_FACTOR = 4
 """The same for all other entries: members wait for each other's votes."""
@@ -113,7 +113,7 @@ class Gossip:
         self.count += 1
         self._full_state.clear()
         if self.neighbours and self.due > now:
-            down = isinstance(entry, Alert) and entry.status is Status.DOWN
+            down = isinstance(entry, Alert) and entry.status is DOWN
             if source is not None and self._mesh:
                 intervals: float = MESH_DELAY
             elif down:
@@ -149,7 +149,7 @@ class Gossip:
         if now < self.due:
             return
         self.due = inf
-        busy = now - self._last <= 2 * max(self._pause, LAG_FACTOR[Status.UP] * self._lag.at(now))
+        busy = now - self._last <= 2 * max(self._pause, LAG_FACTOR[UP] * self._lag.at(now))
         self._pause = min(4 * self._pause, MAX_BACKOFF_INTERVALS * self._interval) if busy else self._interval
         self._last = now
         self._batches += 1
@@ -180,9 +180,9 @@ class Gossip:
         subject = alert.subject
         # without the reason: reports that differ only in it are the same
         name = (subject.endpoint, bytes(subject.node_id), int(alert.status))
-        if alert.status is Status.UPDATED:
+        if alert.status is UPDATED:
             return _mark(process_of(alert), alert.rings)
-        if alert.status not in (Status.DOWN, Status.WITHDRAWN):
+        if alert.status not in (DOWN, WITHDRAWN):
             return _mark((*name, alert.revision) if alert.revision else name, alert.rings)
         process = name[:2]
         reported = self._reported.get(process, 0)
@@ -207,7 +207,7 @@ class Gossip:
 
     def _current(self, alert: Alert) -> int:
         """The rings on which this alert was not superseded."""
-        if not self._revisions or alert.status not in (Status.DOWN, Status.WITHDRAWN):
+        if not self._revisions or alert.status not in (DOWN, WITHDRAWN):
             return alert.rings
         revisions = self._revisions.get((alert.subject.endpoint, bytes(alert.subject.node_id)))
         if revisions is None:
@@ -226,8 +226,8 @@ class Gossip:
         """The least time between the last batch and one with this entry, in seconds."""
         if isinstance(entry, Alert):
             factor = LAG_FACTOR[entry.status]
-            least = self._pause if entry.status is Status.UP else self._interval
-            if entry.status is Status.DOWN:
+            least = self._pause if entry.status is UP else self._interval
+            if entry.status is DOWN:
                 least *= FAILURE_MIN_GAP
         else:
             factor, least = VOTE_LAG_FACTOR, self._interval
@@ -276,7 +276,14 @@ class Gossip:
                     alerts[about] = entry if rings == entry.rings else entry._replace(rings=rings)
                 else:
                     observer = entry.observer if entry.observer == other.observer else None
-                    alerts[about] = other._replace(observer=observer, rings=other.rings | rings)
+                    alerts[about] = Alert(
+                        observer,
+                        other.subject,
+                        other.status,
+                        other.rings | rings,
+                        other.reason,
+                        other.revision,
+                    )
             elif isinstance(entry, Cut):
                 proposals.append(entry)
             elif entry.rank not in self._statements:

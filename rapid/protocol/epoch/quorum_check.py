@@ -46,6 +46,8 @@ class QuorumCheck:
         self._search_at = inf
         """When to probe more voters that may have ended."""
         self.lost = False
+        self.cluster_ended = False
+        """Whether so many voters have ended that those of this configuration never agree again."""
         self.due = inf
         """When to call :meth:`look` and the methods that draw voters."""
 
@@ -53,11 +55,6 @@ class QuorumCheck:
     def awaits_majority(self) -> bool:
         """Whether no majority has answered since :meth:`await_majority`."""
         return self._probe_at < inf
-
-    @property
-    def cluster_ended(self) -> bool:
-        """Whether so many voters have ended that those of this configuration never agree again."""
-        return self._ended.are_too_many
 
     @property
     def number(self) -> int:
@@ -75,6 +72,7 @@ class QuorumCheck:
             return
         if number and number == self._number:
             self._ended.found.add(peer)
+            self.cluster_ended = self._ended.are_too_many
             self.lost |= self.cluster_ended
             self._search_at = min(self._search_at, now + self._probe_timeout)
         else:

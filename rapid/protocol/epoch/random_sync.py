@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from math import inf, sqrt
 from random import Random
 
@@ -35,13 +36,19 @@ class RandomSync:
         rng: Random,
     ) -> None:
         self._voters = configuration.voter_count
-        self._others = [voter for voter in configuration.voters if voter != me]
+        self._configuration = configuration
+        self._me = me
         self._interval = settings.probe_interval
         self._longest = max(settings.probe_interval, settings.quorum_timeout / DRAWS)
         self._rng = rng
         self._drawn: dict[Endpoint, bool] = {}
         """The voters drawn lately, and whether anything arrived from them since."""
         self.due = inf
+
+    @cached_property
+    def _others(self) -> list[Endpoint]:
+        """The other voters. Most epochs end without a draw."""
+        return [voter for voter in self._configuration.voters if voter != self._me]
 
     def begin(self, now: float) -> None:
         """Start to draw voters. Idempotent."""

@@ -49,7 +49,8 @@ class Stragglers:
 
     @property
     def due(self) -> float:
-        return min(self._rare_at, self._urgent_at)
+        # read with each input, so without a call
+        return self._rare_at if self._rare_at < self._urgent_at else self._urgent_at
 
     def __contains__(self, endpoint: object) -> bool:
         return endpoint in self._waiting or endpoint in self._strangers
@@ -68,6 +69,8 @@ class Stragglers:
 
     def heard(self, endpoint: Endpoint) -> None:
         """Stop probing an address at which a member of the new cluster answers."""
+        if not (self._waiting or self._urgent or self._strangers):  # as with nearly every probe
+            return
         self._waiting.pop(endpoint, None)
         self._urgent.pop(endpoint, None)
         self._strangers.pop(endpoint, None)
