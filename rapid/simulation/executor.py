@@ -31,7 +31,7 @@ from rapid.simulation.population import Population
 from rapid.simulation.process import Host, InstalledView, Process
 from rapid.simulation.processors import IDLE_TIMEOUT, Machines
 from rapid.simulation.scheduler import Scheduler
-from rapid.simulation.trace import Trace, routine
+from rapid.simulation.trace import ROUTINE, Trace
 
 
 class Executor:
@@ -112,11 +112,12 @@ class Executor:
 
     def _receive(self, process: Process, message: Message, sender: Process) -> None:
         now, trace = self._scheduler.now, self._trace
-        code = self._codes.get(type(message))
+        kind = type(message)
+        code = self._codes.get(kind)
         if code is None:
-            code = self._codes[type(message)] = len(self._codes)
+            code = self._codes[kind] = len(self._codes)
         trace.mix(now, process.number, sender.number, code)
-        if not routine(message):
+        if kind not in ROUTINE:
             trace.add("receives", process, sender, message)
         process.node.receive(message, process.clock(now), sender.number)
         self.carry_out(process)
@@ -273,7 +274,8 @@ class Executor:
             scheduler.after(network.delay(), self._fail_to_send, process, host, host.last_number, False)
 
     def _reply(self, process: Process, reply: Reply) -> None:
-        self._observe(process, reply.message)
+        if self.watchers or type(reply.message) is GossipBatch:
+            self._observe(process, reply.message)
         assert isinstance(reply.token, int), "the number of the process that sent the request"
         target = self._population.processes[reply.token]
         if not target.alive:

@@ -22,6 +22,8 @@ class Population:
         self._services: dict[tuple[Endpoint, NodeId], int] = {}
         """The service number of each process, by its address and each of its node ids."""
         self._service_numbers: set[int] = set()
+        self._disagreeing: tuple[Process, Process] | None = None
+        """Two processes that had different views lately. As long as they do, the others do not matter."""
 
     def add(self, host: Host) -> None:
         self.hosts.append(host)
@@ -63,17 +65,19 @@ class Population:
 
     def agreed(self) -> bool:
         """Whether all live processes have the same view, and its members are exactly these processes."""
+        if self._disagreeing is not None and _disagree(*self._disagreeing):
+            return False
         live = self.live
         if not live:
             return True
+        for process in reversed(live):  # the last to start are mostly the last to have a view
+            if _disagree(live[0], process):
+                self._disagreeing = live[0], process
+                return False
         view = live[0].configuration
         if view is None or view.size != len(live):
             return False
         for process in live:
-            if process.configuration is not view and (
-                process.configuration is None or process.configuration.digest != view.digest
-            ):
-                return False
             member = view.member(process.host.endpoint)
             if member is None or member.node_id != process.node.node_id:
                 return False
@@ -122,3 +126,11 @@ class Population:
                 raise ScenarioError(field, f"{host} is not running")
             processes.append(host.process)
         return processes
+
+
+def _disagree(one: Process, other: Process) -> bool:
+    """Whether both processes are live, and have different views."""
+    view, other_view = one.configuration, other.configuration
+    if view is other_view or not (one.live and other.live):
+        return False
+    return view is None or other_view is None or view.digest != other_view.digest

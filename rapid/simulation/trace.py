@@ -8,7 +8,7 @@ from typing import NoReturn
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.protocol.messages import Cuts, Decided, GossipBatch, JoinReply, Message, Probe, ProbeAck, Snapshot
+from rapid.protocol.messages import Cuts, Decided, GossipBatch, JoinReply, Probe, ProbeAck, Snapshot
 from rapid.protocol.outputs import Installed
 from rapid.simulation.errors import InvariantViolation
 from rapid.simulation.scheduler import Scheduler
@@ -16,6 +16,8 @@ from rapid.simulation.scheduler import Scheduler
 Event = tuple[float, str, object, object, object]
 """The time, what happened, the process concerned, its peer, and a message or event."""
 
+ROUTINE = frozenset((Probe, ProbeAck))
+"""The kinds of messages that are too many for a readable trace."""
 _MASK = (1 << 64) - 1
 
 
@@ -115,12 +117,6 @@ def describe(message: object) -> str:
         case _:
             version = getattr(message, "version", None)
             return type(message).__name__ + (f" v{version}" if version is not None else "")
-
-
-def routine(message: Message) -> bool:
-    """Whether the message is a probe or an ack. These are too many for a readable trace."""
-    kind = type(message)
-    return kind is Probe or kind is ProbeAck
 
 
 def _short(digest: bytes | None) -> str:
