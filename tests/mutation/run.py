@@ -26,6 +26,14 @@ BUILD = ROOT / "build" / "mutants"
 MUTMUT = str(Path(sys.executable).with_name("mutmut"))
 KILLED = ("killed", "timeout")
 """The outcomes that count as found. A mutant that never ends is found, too."""
+PYTEST_OPTIONS = ("--hypothesis-profile=mutants", "--assert=plain", "-p", "no:xdist", "-p", "no:anyio")
+"""pytest starts once for each mutant, so it does without what these tests do not need."""
+DIFFS = """
+import json, sys
+from mutmut.__main__ import get_diff_for_mutant
+print(json.dumps([get_diff_for_mutant(name, path=sys.argv[1]) for name in sys.argv[2:]]))
+"""
+"""A program that shows many mutants at once. ``mutmut show`` takes a second for each."""
 
 
 class Mutant(NamedTuple):
@@ -56,6 +64,11 @@ class Scope:
     @property
     def folder(self) -> str:
         return "/".join(Path(self.module).parts[:2])
+
+    @property
+    def directory(self) -> Path:
+        """Where mutmut works on this module."""
+        return BUILD / self.module.removesuffix(".py").replace("/", ".")
 
 
 @dataclass
@@ -141,7 +154,7 @@ def function_of(name: str) -> str:
 
 def prepare(scope: Scope) -> Path:
     """Make a directory in which mutmut finds the code, the tests and its configuration."""
-    work = BUILD / scope.module.removesuffix(".py").replace("/", ".")
+    work = scope.directory
     shutil.rmtree(work, ignore_errors=True)
     work.mkdir(parents=True)
     for name in ("rapid", "tests"):
@@ -153,7 +166,9 @@ def prepare(scope: Scope) -> Path:
             "source_paths": ["rapid"],
             "only_mutate": [scope.module],
             "pytest_add_cli_args_test_selection": scope.tests,
-            "pytest_add_cli_args": ["--hypothesis-profile=mutants", *scope.options],
+            "pytest_add_cli_args": [*PYTEST_OPTIONS, *scope.options],
+            # a mutant may take (the time of its tests + 1 s) times this; many never end
+            "timeout_multiplier": 4.0,
             "track_dependencies": False,
             "use_git_change_detection": False,
         },
@@ -167,26 +182,33 @@ def toml(name: str, table: dict[str, Any]) -> str:
     return "\n".join([f"[{name}]", *(f"{key} = {json.dumps(value)}" for key, value in table.items()), ""])
 
 
-def run(scope: Scope, jobs: int) -> Result:
-    """Make the mutants of a module and run its tests on each."""
+def run(scope: Scope, jobs: int, *, again: bool = False) -> Result:
+    """Make the mutants of a module and run its tests on each; ``again`` only on the last run's survivors."""
+    last = scope.directory / "survivors"
+    only = last.read_text().split() if again and last.exists() else []
     work = prepare(scope)
     with (work / "log").open("w") as log:
-        command = [MUTMUT, "run", "--max-children", str(jobs)]
+        command = [MUTMUT, "run", "--max-children", str(jobs), *only]
         status = subprocess.call(command, cwd=work, stdout=log, stderr=log)
     if status:
         raise SystemExit(f"mutmut failed on {scope.module}: exit status {status}; see {work / 'log'}")
-    result = Result(scope)
-    for line in mutmut(work, "results", "--all", "true").splitlines():
+    result, names = Result(scope), []
+    for line in output(work, MUTMUT, "results", "--all", "true").splitlines():
         name, _, outcome = line.strip().partition(": ")
+        if only and name not in only:
+            outcome = "killed"
         result.outcomes[outcome] += 1
         if outcome not in KILLED:
-            was, now = changed_lines(mutmut(work, "show", name))
-            result.survivors.append(Mutant(scope.module, function_of(name), was, now))
+            names.append(name)
+    last.write_text("\n".join(names))
+    diffs = json.loads(output(work, sys.executable, "-c", DIFFS, scope.module, *names))
+    for name, diff in zip(names, diffs, strict=True):
+        result.survivors.append(Mutant(scope.module, function_of(name), *changed_lines(diff)))
     return result
 
 
-def mutmut(work: Path, *arguments: str) -> str:
-    done = subprocess.run([MUTMUT, *arguments], cwd=work, check=True, capture_output=True, text=True)
+def output(work: Path, *command: str) -> str:
+    done = subprocess.run(command, cwd=work, check=True, capture_output=True, text=True)
     return done.stdout
 
 
@@ -194,6 +216,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("paths", nargs="*", help="files or folders to mutate; all of scopes.toml by default")
     parser.add_argument("--jobs", type=int, default=1, help="mutants that are tested at the same time")
+    parser.add_argument(
+        "--again", action="store_true", help="try only the last survivors, after tests were added for them"
+    )
     options = parser.parse_args(arguments)
     table = tomllib.loads((HERE / "scopes.toml").read_text())
     known = read_known((HERE / "known.toml").read_text())
@@ -206,7 +231,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         parser.error(f"nothing to mutate: {' '.join(options.paths)}; scopes.toml has no module there")
     results: list[Result] = []
     for scope in chosen:
-        results.append(result := run(scope, options.jobs))
+        results.append(result := run(scope, options.jobs, again=options.again))
         killed, total = score([result], known, scope.module)
         print(f"{scope.module}: {killed} of {total} killed, {result.total - total} equivalent", flush=True)
     # the score of a folder is known only when all of its modules were tried
