@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from rapid.overlay.member import Endpoint
+from rapid.overlay.member import ClusterId, Endpoint
+from rapid.protocol.cluster_discovery import SETTLING_TIME
 from rapid.protocol.node import Node
+from rapid.protocol.outputs import OtherClusterFound
 from rapid.settings import Settings
 from rapid.simulation.links import Link
 from rapid.simulation.random_world import RandomWorld
@@ -19,7 +21,9 @@ class PowerLoss(RandomWorld):
     lost. All processes have to be in one cluster at the end. It is the same one as long as no disk was lost.
 
     Where clusters merge, the power may also be lost again while they come back. Otherwise two clusters could
-    have lasted by then, and would stay apart.
+    have lasted by then, and would stay apart. They may also when a seed without its disk has formed a
+    cluster, and the old one gets its quorum back only after the new one has lasted (decision 31). Then both
+    have to agree among themselves, and to report each other.
     """
 
     stream = "power loss"
@@ -33,6 +37,7 @@ class PowerLoss(RandomWorld):
         seeds = [f"m{number}:7400" for number in range(rng.randint(1, min(3, voters)))]
         expected = rng.choice((1, 1, min(2, voters)))
         self.merging = expected == 1 and rng.random() < 0.6
+        self.may_stay_apart = False
         self.members = world.add_members(
             voters, seeds=seeds, expected=expected, merge=self.merging, durable=True
         )
@@ -63,7 +68,10 @@ class PowerLoss(RandomWorld):
                 self.start_some(rng.choice((1.0, 1.0, 0.5)))
                 world.run(rng.choice((0.0, rng.uniform(0.0, 5.0), 30.0)))
             self.start_all()
-            self.settle(one_cluster=True, quiet=20.0)
+            self.settle(one_cluster=not self.may_stay_apart, quiet=20.0)
+            if self.may_stay_apart:
+                self.settle_by(self.unreported_cluster)
+                return
             after = world.view_of(self.members[0])
             if not lost and after is not None and after.cluster_id != before.cluster_id:
                 world.violated("power", f"cluster {before.cluster_id} has lost nothing, and did not go on")
@@ -92,7 +100,7 @@ class PowerLoss(RandomWorld):
         """Start those that do not run, until all do: one may have been leaving until now."""
         while len(self.running()) < len(self.members):
             self.start_some(1.0)
-            self.settle(one_cluster=True, quiet=20.0)
+            self.settle(one_cluster=not self.may_stay_apart, quiet=20.0)
 
     def start_some(self, share: float) -> None:
         """Start each process that does not run, with this probability."""
@@ -100,8 +108,36 @@ class PowerLoss(RandomWorld):
         pause = rng.choice((0.0, 0.0, 0.3, 3.0))
         for member in rng.sample(self.members, len(self.members)):
             if not world.processes_of(member)[-1].alive and rng.random() < share:
-                world.start(member)
+                self.start(member)
                 world.run(pause)
+
+    def start(self, member: Endpoint) -> None:
+        """Start a process, and take note when it restores the quorum of its cluster too late."""
+        world = self.world
+        state = world.processes_of(member)[-1].host.disk
+        was_lost = state is not None and not world.has_quorum(state.configuration)
+        world.start(member)
+        if state is not None and was_lost and world.has_quorum(state.configuration) and not self.merging:
+            self.may_stay_apart |= bool(self.lasting_clusters() - {state.configuration.cluster_id})
+
+    def lasting_clusters(self) -> set[ClusterId]:
+        """The clusters that a process has been in for so long that it moves to no other one."""
+        long_ago = self.world.now - SETTLING_TIME * self.world.settings.seed_probe_interval
+        return {
+            view.cluster_id
+            for process in self.world.live
+            if (view := process.membership) is not None and view.size > 1
+            for installed in process.views
+            if installed.configuration.cluster_id == view.cluster_id and installed.at <= long_ago
+        }
+
+    def unreported_cluster(self) -> str | None:
+        """Describe one of several clusters that no application was notified of; None without one."""
+        live = self.world.live
+        clusters = {str(process.membership.cluster_id) for process in live if process.membership is not None}
+        events = (event for process in live for _, event in process.events)
+        unreported = clusters - {event.cluster_id for event in events if isinstance(event, OtherClusterFound)}
+        return f"nobody has reported cluster {min(unreported)}" if unreported and len(clusters) > 1 else None
 
     def running(self) -> list[Endpoint]:
         return [member for member in self.members if self.world.processes_of(member)[-1].alive]

@@ -10,6 +10,7 @@ from collections import Counter
 
 import pytest
 
+from rapid.protocol.cluster_discovery import ClusterDiscovery
 from rapid.simulation.forcing import Forcing
 from rapid.simulation.intruder import Intruder
 from rapid.simulation.left_behind import LeftBehind
@@ -152,3 +153,13 @@ def test_a_planted_bug_is_found_by_a_world_of_a_kind(
         if problem is not None and re.search(by, problem) and kind(seed).run().problem is None:
             return
     raise AssertionError(f"{mutant.__name__} survived {BUDGET} worlds")
+
+
+def test_a_cluster_that_gets_its_quorum_back_late_and_its_successor_report_each_other(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    world = PowerLoss(14011664)
+    assert world.run().problem is None
+    assert len(world.lasting_clusters()) == 2
+    monkeypatch.setattr(ClusterDiscovery, "notify", lambda *arguments, **options: None)
+    assert "nobody has reported cluster" in str(PowerLoss(14011664).run().problem)
