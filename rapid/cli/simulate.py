@@ -128,7 +128,11 @@ def seconds(text: str) -> float:
 
 def _task(task: tuple[int, bool]) -> Outcome:
     seed, self_test = task
-    return run_seed(seed, canary=self_test)
+    try:
+        return run_seed(seed, canary=self_test)
+    except Exception as error:
+        error.add_note(f"to reproduce it: rapid simulate --seeds {seed}")
+        raise
 
 
 def _outcomes(numbers: range, processes: int, self_test: bool, until: float) -> Iterator[Outcome]:

@@ -54,6 +54,12 @@ def test_the_command_stops_at_a_violation_and_says_how_to_see_it_again(
     assert "Installed v2" in printed
 
 
+def test_an_exception_in_a_world_names_its_seed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(simulate, "run_seed", lambda seed, canary: 1 / 0)
+    with pytest.raises(ZeroDivisionError, match=r"rapid simulate --seeds 3$"):
+        simulate.run(parsed("--seeds", "3-9", "--jobs", "1"))
+
+
 @pytest.mark.parametrize("text", ["", "x", "5-", "9-3", "-1", "1.5"])
 def test_bad_seeds_are_refused(text: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as refused:
