@@ -17,7 +17,6 @@ from rapid.errors import EndpointError, MetadataError, WireError
 from rapid.overlay.cut import Cut, CutDigest, Removal
 from rapid.overlay.member import (
     CLUSTER_NAME_LIMIT,
-    HOST_LIMIT,
     ClusterId,
     Endpoint,
     Identifier,
@@ -73,7 +72,12 @@ successor that can be sent."""
 VOTERS_LIMIT = MEMBERS_LIMIT // 8
 """The most bytes of a bitmap of voters."""
 DETAIL_LIMIT = 1024
+CACHED_SUBJECT = 256
+CACHED_CUT = 8 * 1024
+"""The largest subject of an alert, and the largest cut, that are decoded only once, in bytes. Gossip brings
+the same ones from every neighbour."""
 
+_STATUSES_BY_NUMBER: Final = {int(status): status for status in Status}
 _REASONS_BY_NUMBER: Final = {int(reason): reason for reason in AlertReason}
 _Id = TypeVar("_Id", bound=Identifier)
 _Items = TypeVar("_Items", bound=Sized)
@@ -127,15 +131,14 @@ def endpoint(value: Endpoint) -> pb.Endpoint:
 
 
 def read_endpoint(raw: pb.Endpoint) -> Endpoint:
-    host = raw.host
-    if len(host) > HOST_LIMIT or not raw.port or not host.isprintable():
-        raise WireError(ENDPOINT)
-    return _endpoint(host, raw.port)
+    return _endpoint(raw.host, raw.port)
 
 
 @lru_cache(maxsize=1 << 14)
 def _endpoint(host: str, port: int) -> Endpoint:
     """Return the same object for equal endpoints, to save memory and checks."""
+    if not port:
+        raise WireError(ENDPOINT)
     try:
         return Endpoint.checked(host, port)
     except EndpointError as error:
@@ -180,6 +183,16 @@ def cut(value: Cut) -> pb.Cut:
 def read_cut(raw: pb.Cut) -> Cut:
     if raw.more:
         raise WireError(CHUNK)
+    data = raw.SerializeToString()
+    return _cached_cut(data) if len(data) <= CACHED_CUT else _read_changes(raw)
+
+
+@lru_cache(maxsize=4)
+def _cached_cut(data: bytes) -> Cut:
+    return _read_changes(pb.Cut.FromString(data))
+
+
+def _read_changes(raw: pb.Cut) -> Cut:
     return Cut.of(
         map(read_removal, raw.removed),
         map(read_member, raw.joined),
@@ -223,14 +236,20 @@ def alert(value: Alert) -> pb.Alert:
 
 
 def read_alert(raw: pb.Alert) -> Alert:
-    try:
-        status = Status(raw.status)
-    except ValueError as error:
-        raise WireError(NUMBER) from error
-    if not raw.rings or raw.revision >= REVISION_LIMIT:  # the bitmap is a uint32, so it needs no limit
+    status, rings, revision = _STATUSES_BY_NUMBER.get(raw.status), raw.rings, raw.revision
+    if (
+        status is None or not rings or revision >= REVISION_LIMIT
+    ):  # the bitmap is a uint32, and needs no limit
         raise WireError(NUMBER)
     observer = read_endpoint(raw.observer) if raw.HasField("observer") else None
-    return Alert(observer, read_member(raw.subject), status, raw.rings, read_reason(raw.reason), raw.revision)
+    data = raw.subject.SerializeToString()
+    subject = _cached_subject(data) if len(data) <= CACHED_SUBJECT else read_member(raw.subject)
+    return Alert(observer, subject, status, rings, read_reason(raw.reason), revision)
+
+
+@lru_cache(maxsize=256)
+def _cached_subject(data: bytes) -> Member:
+    return read_member(pb.Member.FromString(data))
 
 
 def read_reason(number: int) -> AlertReason:

@@ -112,6 +112,26 @@ def test_a_configuration_is_encoded_once_for_many_receivers() -> None:
     assert encoder.encode(Snapshot(ME, configuration, (CLUSTER,))) != first, "what it replaced is said, too"
 
 
+@pytest.mark.parametrize(("size", "kept"), [(10, True), (10_000, False)])
+def test_what_each_neighbour_repeats_is_decoded_once_unless_it_is_large(size: int, kept: bool) -> None:
+    joiner = Member(ME, NodeId(bytes(16)), {"key": "x" * size})
+    first, second = (
+        values.read_alert(values.alert(Alert(None, joiner, Status.UP, rings))) for rings in (1, 2)
+    )
+    assert first.subject == second.subject == joiner
+    assert (first.subject is second.subject) is kept
+    cut = values.cut(Cut.of(joined=[joiner]))
+    assert values.read_cut(cut).joined == (joiner,)
+    assert (values.read_cut(cut) is values.read_cut(cut)) is kept
+
+
+def test_subjects_that_differ_only_in_metadata_or_vote_are_not_confused() -> None:
+    for metadata, votes in (({}, True), ({}, False), ({"a": "1"}, True), ({"a": "2"}, True)):
+        subject = Member(ME, NodeId(bytes(16)), metadata, votes)
+        assert values.read_alert(values.alert(Alert(None, subject, Status.UPDATED, 1))).subject == subject
+        assert values.read_cut(values.cut(Cut.of(updated=[subject]))).updated == (subject,)
+
+
 def refusal(read: Callable[[], object]) -> str | None:
     """The reason of the WireError, if there is one; nothing else may be raised."""
     try:
