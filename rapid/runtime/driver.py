@@ -36,6 +36,10 @@ if TYPE_CHECKING:
     from rapid.runtime.health_checks import HealthChecks
     from rapid.runtime.state_file import StateFile
 
+TIMER_RESOLUTION = 0.0002
+"""Seconds by which a deadline must move to set the timer again. It is converted between two clocks, so the
+same deadline gives a slightly different time after each input."""
+
 
 def uncancellable_future() -> Future[Any]:
     """Return a future that its waiters cannot cancel, so that its result can always be set."""
@@ -387,7 +391,7 @@ class Driver:
             return
         timer, at = self._timer, self._loop.time() + deadline - clock()
         if timer is not None:
-            if timer.when() <= at:
+            if timer.when() <= at + TIMER_RESOLUTION:
                 return
             timer.cancel()
         self._timer = self._loop.call_at(at, self._fire)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import ipaddress
 import socket
 from collections.abc import Sequence
 from typing import Any, Protocol
@@ -15,7 +14,7 @@ from rapid.overlay.member import Endpoint
 from rapid.runtime.capacity import Openings
 from rapid.runtime.fork_support import grpc
 from rapid.runtime.handshake import handshake_problem
-from rapid.runtime.resolver import Resolver, explained
+from rapid.runtime.resolver import Resolver, explained, is_address
 from rapid.runtime.streams import ENDED, METHOD, RECEIVE_SLACK, SERVER_METADATA, Stream, StreamHost
 
 CONNECT_TIMEOUT = 5.0
@@ -77,7 +76,7 @@ class OutboundStream(Stream):
         if self.closed:
             return
         self._end()
-        for task in (self.writing, self._reading):
+        for task in (self._writing, self._reading):
             if task is not None and task is not asyncio.current_task():
                 task.cancel()
         # a reference to the call keeps the connection open, even after its channel is closed, and a cancelled
@@ -102,7 +101,7 @@ class OutboundStream(Stream):
             if not self._open:
                 async with self._host.openings.to(self.endpoint):
                     await self._connect()
-            await self._write_queue(self._call)
+            await self._write_until_flushed(self._call)
         except TimeoutError:
             self._fail(None, "timed out")
         except ConnectionRefusedError:
@@ -112,13 +111,12 @@ class OutboundStream(Stream):
         except ENDED:
             await self._fail_as_ended()
         finally:
-            self.writing = None
+            self._writing = None
 
     async def _connect(self) -> None:
-        loop = asyncio.get_running_loop()
         settings = self._host.settings
         timeout = max(CONNECT_TIMEOUT, settings.probe_interval)
-        if self._failed_at is not None and (pause := self._failed_at + REOPEN - loop.time()) > 0:
+        if self._failed_at is not None and (pause := self._failed_at + REOPEN - self._loop.time()) > 0:
             await asyncio.sleep(pause)
         addresses = await self._addresses(timeout)
         if self._failed_at is not None and await _tcp_listens(addresses, self.endpoint.port):
@@ -140,6 +138,7 @@ class OutboundStream(Stream):
                 ("grpc.keepalive_time_ms", int(KEEPALIVE * 1000)),
                 ("grpc.keepalive_timeout_ms", int(KEEPALIVE * 1000)),
                 ("grpc.enable_retries", 0),
+                ("grpc.enable_channelz", 0),
             ],
         )
         self._call = self._channel.stream_stream(METHOD)()
@@ -154,6 +153,8 @@ class OutboundStream(Stream):
         self._reading = self._host.spawn(self._read())
 
     async def _addresses(self, within: float) -> tuple[str, ...]:
+        if is_address(self.endpoint.host):
+            return (self.endpoint.host,)
         try:
             async with asyncio.timeout(within):
                 addresses = await self._host.resolver.addresses(self.endpoint.host)
@@ -248,7 +249,7 @@ async def _connects(address: str, port: int) -> bool:
 
     Raises ConnectionRefusedError when it is refused, and OSError when no socket can be created.
     """
-    family = socket.AF_INET if ipaddress.ip_address(address).version == 4 else socket.AF_INET6
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as trial:
         trial.setblocking(False)
         try:

@@ -14,21 +14,22 @@ class RearmingTimeout:
     the timer.
     """
 
-    __slots__ = ("_expired", "_task", "_timer", "_until", "seconds")
+    __slots__ = ("_expired", "_loop", "_task", "_timer", "_until", "seconds")
 
     def __init__(self, seconds: float) -> None:
         self.seconds = seconds
+        self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[object] | None = None
         self._until = 0.0
         self._expired = False
         self._timer: asyncio.TimerHandle | None = None
 
     def __enter__(self) -> None:
-        loop = asyncio.get_running_loop()
-        self._task = asyncio.current_task()
-        self._until = loop.time() + self.seconds
+        self._task = asyncio.current_task(self._loop)
+        self._until = self._loop.time() + self.seconds
         if self._timer is None:
-            self._timer = loop.call_at(self._until, self._look)
+            # early, at a multiple of the duration: the timers of all streams then wake the process together
+            self._timer = self._loop.call_at(self._until - self._until % self.seconds, self._look)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -48,9 +49,8 @@ class RearmingTimeout:
         self._timer = None
         if self._task is None:
             return
-        loop = asyncio.get_running_loop()
-        if self._until <= loop.time():
+        if self._until <= self._loop.time():
             self._expired = True
             self._task.cancel()
         else:
-            self._timer = loop.call_at(self._until, self._look)
+            self._timer = self._loop.call_at(self._until, self._look)

@@ -10,6 +10,7 @@ import asyncio
 import socket
 from collections import Counter
 from collections.abc import Sequence
+from functools import lru_cache
 from ipaddress import ip_address
 from typing import Any
 
@@ -95,6 +96,7 @@ class Resolver:
         self._known[host] = asyncio.get_running_loop().time() + CACHED, done.result()
 
 
+@lru_cache(maxsize=CACHE_LIMIT)
 def is_address(host: str) -> bool:
     """Whether the host is an IP address, and not a name."""
     try:
@@ -112,8 +114,7 @@ def explained(error: OSError | UnicodeError) -> str:
 
 def target(addresses: Sequence[str], port: int) -> str:
     """Return gRPC's target for these addresses, which it tries in turn, without resolving a name."""
-    versions = {ip_address(address).version for address in addresses}
-    if versions == {4}:
+    if not any(":" in address for address in addresses):
         return "ipv4:" + ",".join(f"{address}:{port}" for address in addresses)
     mapped = (address if ":" in address else f"::ffff:{address}" for address in addresses)
     # the zone of a link-local address is escaped, as in a URI

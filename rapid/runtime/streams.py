@@ -74,18 +74,22 @@ class StreamHost(Protocol):
 class Stream:
     """A stream to or from a peer: it has a bounded queue of encoded messages, and a task that writes them.
 
-    The task runs only while there are messages. Received messages are decoded, their sender is authenticated,
-    and then the host gets them.
+    The first message starts the task. Received messages are decoded, their sender is authenticated, and then
+    the host gets them.
     """
 
     def __init__(self, host: StreamHost) -> None:
         self._host = host
+        self._loop = asyncio.get_running_loop()
         self._queue: deque[Encoded] = deque()
         self._reader = FrameReader(host.settings.message_limit, held=host.held, refusal=host.refused)
         self._writer = FrameWriter(host.me, host.settings.message_limit)
         self._sender: Endpoint | None = None
         self._unread = RearmingTimeout(WRITE_TIMEOUT)
-        self.writing: asyncio.Task[None] | None = None
+        self._writing: asyncio.Task[None] | None = None
+        self._queued: asyncio.Future[None] | None = None
+        """What the task awaits while the queue is empty. That costs less than a task for each message."""
+        self._flushing = False
         self.closed = False
         self.last_put = 0.0
 
@@ -94,7 +98,7 @@ class Stream:
 
         A message that is too large for the peer is dropped itself, because the peer would close the stream.
         """
-        self.last_put = asyncio.get_running_loop().time()
+        self.last_put = self._loop.time()
         if not is_accepted(message):
             self._host.stats["dropped:size"] += 1
             return
@@ -105,8 +109,19 @@ class Stream:
             queue.popleft()
             self._host.stats["dropped:queue"] += 1
         queue.append(message)
-        if self.writing is None:
-            self.writing = self._host.spawn(self._write())
+        if self._writing is None:
+            self._writing = self._host.spawn(self._write())
+        self._resume_writing()
+
+    def flush(self) -> asyncio.Task[None] | None:
+        """Return a task that ends when the queued messages are written, or None when nothing writes."""
+        self._flushing = True
+        self._resume_writing()
+        return self._writing
+
+    def _resume_writing(self) -> None:
+        if self._queued is not None and not self._queued.done():
+            self._queued.set_result(None)
 
     def _authenticate(self, sender: Endpoint) -> None:
         """Raise :class:`IdentityError` when the certificate must contain the sender's name but does not."""
@@ -177,8 +192,16 @@ class Stream:
         mismatch = isinstance(error, IdentityError)
         self._host.stats[IDENTITY_MISMATCH if mismatch else f"malformed:{error}"] += 1
 
+    async def _write_until_flushed(self, call: Any) -> None:
+        """Write messages as they come. Raises TimeoutError, or one of ``ENDED`` when the stream breaks."""
+        while True:
+            await self._write_queue(call)
+            if self._flushing:
+                return
+            self._queued = self._loop.create_future()
+            await self._queued
+
     async def _write_queue(self, call: Any) -> None:
-        """Write until the queue is empty. Raises TimeoutError, or one of ``ENDED`` when the stream breaks."""
         stats = self._host.stats
         for frame in self._writer.frames(self._queue):
             stats["dropped:frame"] += 1  # reverted once the frame is written
@@ -225,7 +248,7 @@ class InboundStream(Stream):
         self._verdict: tuple[grpc.StatusCode, str] | None = None
         self.received = False
         """Whether a frame was received."""
-        self.last_received = asyncio.get_running_loop().time()
+        self.last_received = self._loop.time()
 
     def end(self, why: str) -> None:
         """Make :meth:`run` end the stream. The reason is sent, so the peer sees that this process is
@@ -236,7 +259,7 @@ class InboundStream(Stream):
 
     async def _take(self, frame: bytes) -> None:
         self.received = True
-        self.last_received = asyncio.get_running_loop().time()
+        self.last_received = self._loop.time()
         await super()._take(frame)
 
     async def run(self) -> None:
@@ -262,8 +285,8 @@ class InboundStream(Stream):
             await context.abort(*self._verdict)
         finally:
             self._end()
-            if self.writing is not None:
-                self.writing.cancel()
+            if self._writing is not None:
+                self._writing.cancel()
 
     def _verify_sender(self, sender: Endpoint) -> None:
         # imported only when TLS is used
@@ -276,7 +299,7 @@ class InboundStream(Stream):
 
     async def _write(self) -> None:
         try:
-            await self._write_queue(self._context)
+            await self._write_until_flushed(self._context)
         except TimeoutError:
             self._end()
             # otherwise a peer that resumes would keep a stream on which it receives nothing; it gets this
@@ -288,4 +311,4 @@ class InboundStream(Stream):
         except ENDED:
             self._end()
         finally:
-            self.writing = None
+            self._writing = None

@@ -137,6 +137,7 @@ class Transport:
             handlers=[_Service(self)],
             options=[
                 ("grpc.so_reuseport", 0),
+                ("grpc.enable_channelz", 0),
                 ("grpc.max_receive_message_length", RECEIVE_SLACK + limit),
                 ("grpc.max_send_message_length", limit),
                 # a peer needs one stream, and may open the next while it is closing the last
@@ -208,7 +209,7 @@ class Transport:
         if self._sweep is not None:
             self._sweep.cancel()
         streams = (*self._outbound.values(), *self._inbound)
-        writing = [stream.writing for stream in streams if stream.writing is not None]
+        writing = [task for stream in streams if (task := stream.flush()) is not None]
         if writing:
             await asyncio.wait(writing, timeout=FLUSH_TIMEOUT)
         for stream in list(self._outbound.values()):

@@ -69,3 +69,16 @@ async def test_a_closed_one_has_no_timer() -> None:
     timeout.close()
     timeout.close()
     assert timeout._timer is None
+
+
+async def test_timeouts_that_begin_at_different_times_wake_the_loop_together(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    loop, timers = asyncio.get_running_loop(), list[float]()
+    with monkeypatch.context() as clock:
+        clock.setattr(loop, "call_at", lambda at, callback: timers.append(at))
+        for now in (101.0, 104.5, 109.0, 111.0):
+            clock.setattr(loop, "time", lambda now=now: now)
+            with RearmingTimeout(10):
+                pass
+    assert timers == [110, 110, 110, 120]
