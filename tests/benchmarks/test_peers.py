@@ -248,6 +248,14 @@ class TestEmbedded:
         assert peer.gives_up == peer.name.startswith("rapid")
 
 
+@pytest.mark.parametrize("name", ["rapid", "rapid-embedded"])
+def test_a_build_compiles_the_dependencies_too(name: str, tmp_path: Path) -> None:
+    uncompiled = {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPYCACHEPREFIX": str(tmp_path / "compiled")}
+    command = named(name).build_command(tmp_path)
+    subprocess.run(command, env=build_environment() | uncompiled, capture_output=True, check=True)
+    assert {"grpc", "protobuf"} <= {file.parent.name for file in tmp_path.rglob("*.pyc")}
+
+
 def test_a_fleet_waits_for_the_events_of_its_agents() -> None:
     addresses = free_addresses(20)
     assert len(set(addresses)) == 20
