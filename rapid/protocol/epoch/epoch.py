@@ -162,6 +162,9 @@ class Epoch:
             return
         alert = own.make(subject, status, rings, reason, now)
         if alert is None:
+            if status is Status.UP and not self.votes:
+                # the joiner asks again: the report may be lost, and digests are compared among voters only
+                self._quorum_check.doubt(now)
             return
         if status is not Status.UP:
             if not self._small and reason is not AlertReason.REINFORCED and status is Status.DOWN:
