@@ -104,6 +104,7 @@ class Contacts:
             return
         if reply.status in (JoinStatus.NOT_A_MEMBER, JoinStatus.GRANTED):
             self._living[reply.cluster_id] = -inf
+            self._forget_oldest_cluster()
             return
         _remember(self._clusters, (reply.cluster_id,), TRUSTED_LIMIT)
         self.lives(reply.cluster_id, now)
@@ -112,6 +113,9 @@ class Contacts:
         """Take note that this cluster has members."""
         if self._living.get(cluster_id) != -inf:
             self._living[cluster_id] = now + self._memory
+        self._forget_oldest_cluster()
+
+    def _forget_oldest_cluster(self) -> None:
         if len(self._living) > NAMED_LIMIT:
             del self._living[next(iter(self._living))]
 

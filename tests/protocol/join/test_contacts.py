@@ -233,3 +233,12 @@ def test_an_evicted_process_gives_up_after_the_time_that_is_set_for_it() -> None
     timer = JoinTimer(Settings.lan(rejoin_timeout=7.0), 5.0, rejoining=True)
     assert timer.rejoining
     assert timer.due == timer.ends == 12.0
+
+
+def test_only_the_last_clusters_that_have_ended_are_remembered() -> None:
+    mine = contacts(1)
+    ended = [ClusterId(number.to_bytes(16)) for number in range(NAMED_LIMIT + 1)]
+    for cluster_id in ended:
+        mine.answered(reply(JoinStatus.NOT_A_MEMBER, cluster_id), 0.0)
+    mine.lives(ended[0], 0.0)
+    assert mine.cluster_until > 0
