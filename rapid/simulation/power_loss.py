@@ -10,6 +10,7 @@ from rapid.protocol.node import Node
 from rapid.protocol.outputs import OtherClusterFound
 from rapid.settings import Settings
 from rapid.simulation.links import Link
+from rapid.simulation.process import Host
 from rapid.simulation.random_world import RandomWorld
 from rapid.simulation.world import ANY, World
 
@@ -79,7 +80,7 @@ class PowerLoss(RandomWorld):
     def lose_power(self) -> bool:
         """Some members, or all, end at once; return whether a voter has no state then.
 
-        One that was leaving has none either.
+        One that was leaving has none either, and it may have passed its vote to a member without a disk.
         """
         rng, world = self.rng, self.world
         if not (running := self.running()):
@@ -94,7 +95,12 @@ class PowerLoss(RandomWorld):
         for member in broken:
             self.begin_fault(POWER_LOSS[1])
             world.processes_of(member)[-1].host.disk = None
-        return any(host.disk is None for host in world.hosts if host.options.get("votes", True))
+        return any(host.disk is None for host in world.hosts if self.votes(host))
+
+    def votes(self, host: Host) -> bool:
+        """Whether a member is configured to vote, or has a vote in its last view."""
+        view = self.world.view_of(host.endpoint)
+        return bool(host.options.get("votes", True)) or (view is not None and view.votes(host.endpoint))
 
     def start_all(self) -> None:
         """Start those that do not run, until all do: one may have been leaving until now."""
