@@ -75,8 +75,8 @@ def on_probe(parts: Parts, probe: Probe, token: Hashable | None, now: float) -> 
     if isinstance(state, Rejoining):
         if state.force is not None:
             state.force.answered(probe.sender, probe.cluster_id, probe.size)
-        if state.check is not None and probe.size and context.is_known(probe.sender):
-            state.check.probed(probe.sender)
+        if probe.size and context.is_known(probe.sender):
+            state.probed(probe.sender)
     compare(parts, probe, token, now)
 
 

@@ -50,8 +50,8 @@ class Joining:
 class Rejoining:
     """The process was evicted, and joins again with a new node id once its links are good.
 
-    ``last_members`` are the members of its last view. ``force`` is set while an operator forces a new cluster
-    here.
+    ``last_members`` are the members of its last view, and former ones that have probed it since. ``force``
+    is set while an operator forces a new cluster here.
     """
 
     epoch = None
@@ -75,6 +75,13 @@ class Rejoining:
         waits_for = self.attempt or self.check
         assert waits_for is not None, "an evicted process is checked, and then joins"
         return waits_for.reason
+
+    def probed(self, former_member: Endpoint) -> None:
+        """Ask this peer as well from now on. It is in a cluster, and may be the only way into that."""
+        if self.check is not None:
+            self.check.probed(former_member)
+        if former_member not in self.last_members:
+            self.last_members = (*self.last_members, former_member)
 
 
 class Departing:
