@@ -415,7 +415,8 @@ async def test_a_start_whose_deadline_falls_into_its_admission_leaves_no_dead_me
 async def test_a_blocking_start_whose_deadline_falls_into_its_admission_leaves_no_dead_member() -> None:
     told: list[rapid.Change] = []
     async with slow_founder(told) as cluster:
-        await asyncio.to_thread(start_in_vain_blocking, cluster.endpoint)
+        while cluster.view.version == 1:  # on a slow machine it may give up before it is heard
+            await asyncio.to_thread(start_in_vain_blocking, cluster.endpoint)
         await until(lambda: gone(told) == [True])
 
 
@@ -439,11 +440,12 @@ async def test_a_start_that_was_let_in_without_learning_of_it_leaves(
 async def test_nobody_is_told_of_the_view_that_a_failed_start_was_let_in_to() -> None:
     told: list[rapid.Change] = []
     async with slow_founder(told) as cluster:
-        late = Cluster(ANY, seeds=[cluster.endpoint], settings=HASTY)
-        with pytest.raises(JoinError):
-            await late.start()
-        with pytest.raises(StateError):
-            _ = late.view
+        while cluster.view.version == 1:  # on a slow machine it may give up before it is heard
+            late = Cluster(ANY, seeds=[cluster.endpoint], settings=HASTY)
+            with pytest.raises(JoinError):
+                await late.start()
+            with pytest.raises(StateError):
+                _ = late.view
         await until(lambda: gone(told) == [True])
 
 
