@@ -76,7 +76,8 @@ class ClusterDiscovery:
     Without ``merges`` a member does so only when it is alone in its cluster, or has just joined it. A seed
     that restarts may have founded that cluster because it could not reach the others. More processes may have
     restarted with it than were left. So a recent cluster yields to an older one, whatever the sizes are, and
-    with ``merges`` too.
+    with ``merges`` too. The seed may begin to move at the last moment, and the others find its cluster only
+    when it is there. So they follow a seed of their own cluster for twice as long.
 
     ``pinned``: this process never moves, since it may join only one cluster.
     """
@@ -96,6 +97,8 @@ class ClusterDiscovery:
         self._pinned = pinned
         self._settled_at = -inf
         """When this process has been a member for long enough to stay."""
+        self._early_seeds: set[Endpoint] = set()
+        """The seeds that were in its cluster before that time."""
         self._notified: dict[ClusterId, None] = {}
         self._found_alone: dict[ClusterId, float] = {}
         """When a cluster was found that has only one member."""
@@ -108,6 +111,8 @@ class ClusterDiscovery:
         self._notified.pop(configuration.cluster_id, None)
         if not self._context.seeds:
             return
+        if now < self._settled_at < inf:
+            self._early_seeds.update(seed for seed in self._context.seeds if seed in configuration)
         if self._lookup_at == inf:
             self._lookup_at = now + seed_probe_pause(self._settings, configuration.size, self._rng)
         self.due = min(self.due, self._next_probe(configuration, now))
@@ -115,12 +120,14 @@ class ClusterDiscovery:
     def joined(self, now: float, *, recent: bool) -> None:
         """Take note that this process has just joined its cluster, or founded it."""
         self._settled_at = now + SETTLING_TIME * self._settings.seed_probe_interval
+        self._early_seeds.clear()
         self._context.recent = recent
         self.due = min(self.due, self._settled_at)
 
     def returned(self, now: float) -> None:
         """Take note that this process has moved to an older cluster, and stays there like its members."""
         self._settled_at = now
+        self._early_seeds.clear()
 
     def on_cluster_ended(self, now: float) -> None:
         """Take note that this member's cluster can never agree again: it moves to any that it finds."""
@@ -196,7 +203,10 @@ class ClusterDiscovery:
             return True
         # any other cluster may belong to another service, even at the address of a former member
         related = as_seed or self._outbox.cluster_name or peer in self._context.seeds
-        return bool(related) and not self._pinned and (mine.size == 1 or now < self._settled_at)
+        until = self._settled_at
+        if peer in self._early_seeds:
+            until += SETTLING_TIME * self._settings.seed_probe_interval
+        return bool(related) and not self._pinned and (mine.size == 1 or now < until)
 
     def goes_to(self, theirs: ClusterSummary, mine: ClusterSummary) -> bool:
         """Whether this member's cluster yields to that one."""

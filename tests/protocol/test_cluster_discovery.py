@@ -478,3 +478,30 @@ def test_only_the_newest_other_clusters_are_remembered(size: int, later: float) 
     assert reported == {str((oldest if size > 1 else next_oldest).cluster_id)}
     assert lookout.discovery.may_try(oldest.cluster_id, 0.0)
     assert not lookout.discovery.may_try(next_oldest.cluster_id, 0.0)
+
+
+@pytest.mark.parametrize(
+    ("with_seed_at", "met_at", "follows"),
+    [(0.0, 1.99, True), (0.99, 1.99, True), (0.0, 2.0, False), (1.0, 1.5, False), (None, 1.0, False)],
+)
+def test_a_member_follows_a_seed_that_has_moved_at_the_last_moment(
+    with_seed_at: float | None, met_at: float, follows: bool
+) -> None:
+    lookout, settling = Lookout(9), SETTLING_TIME * LAN.seed_probe_interval
+    lookout.discovery.joined(0.0, recent=True)
+    lookout.discovery.enter(configuration(3), 0.0)
+    if with_seed_at is not None:
+        lookout.discovery.enter(configuration(10), with_seed_at * settling)
+    assert lookout.meet(seen(20, b"a"), seen(9), now=met_at * settling) is follows
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_member_does_not_follow_a_seed_of_the_cluster_that_it_has_left(returns: bool) -> None:
+    lookout, settling = Lookout(9), SETTLING_TIME * LAN.seed_probe_interval
+    lookout.discovery.joined(0.0, recent=True)
+    lookout.discovery.enter(configuration(10), 0.0)
+    if returns:
+        lookout.discovery.returned(1.0)
+    else:
+        lookout.discovery.joined(0.0, recent=False)
+    assert not lookout.meet(seen(20, b"a"), seen(9), now=settling)

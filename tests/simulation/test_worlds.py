@@ -65,6 +65,7 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (LeftBehind, 10),
     (LeftBehind, 14046892),
     (PowerLoss, 14053064),
+    (PowerLoss, 14070634),
     (PowerLoss, 14079674),
     (PowerLoss, 14084194),
     (Recycled, 0),
