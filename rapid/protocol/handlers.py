@@ -137,7 +137,7 @@ def on_other_cluster(
     token: Hashable | None,
     now: float,
     *,
-    as_seed: bool = False,
+    as_seed: bool,
 ) -> None:
     """Notify a member of a replaced cluster, and consider to merge into any other.
 
@@ -307,7 +307,7 @@ def on_lease_message(parts: Parts, message: LeaseMessage, token: Hashable | None
 def on_joiner_unreachable(
     parts: Parts, message: JoinerUnreachable, token: Hashable | None, now: float
 ) -> None:
-    parts.join_handler.unreached(message, now)
+    parts.join_handler.unreached(message)
 
 
 def on_restarted(parts: Parts, restarted: Restarted, token: Hashable | None, now: float) -> None:

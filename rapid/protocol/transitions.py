@@ -341,7 +341,7 @@ def on_cluster_ended(parts: Parts, state: Membership, now: float) -> None:
     first = min(seeds, default=None) if parts.expected > 1 else next(iter(seeds), None)
     if first != context.me or parts.cluster_id is not None or not context.member.votes:
         return
-    if state.leave is not None or state.departs or now < context.lease.until:
+    if state.departs or now < context.lease.until:
         return
     context.stats["clusters_replaced"] += 1
     parts.discovery.on_left(old, now)

@@ -281,7 +281,7 @@ class JoinHandler:
         else:
             self._refuse(token, endpoint, JoinStatus.UNREACHABLE, "it has given up", observers=(self._me,))
 
-    def unreached(self, message: JoinerUnreachable, now: float) -> None:
+    def unreached(self, message: JoinerUnreachable) -> None:
         """Tell a relayed joiner that an observer did not reach it."""
         relayed = self._join_relay.relayed(message.joiner, message.node_id)
         if relayed is None:

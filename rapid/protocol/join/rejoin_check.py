@@ -66,7 +66,7 @@ class RejoinCheck:
         self._prober = sender
 
     def answered(self, sequence: int) -> None:
-        """Count an ack, if it answers one of these probes."""
+        """Count an ack, if it answers one of these probes. A seed may answer from another address."""
         target = self._asked.pop(sequence, None)
         if target is not None:
             self._answers[target] = self._answers.get(target, 0) + 1

@@ -176,7 +176,7 @@ def pass_on_a_refusal(observer: Observer) -> None:
     observer.observe(token=None, relay=True)
     observer.said()
     unreached = JoinerUnreachable(at(1), JOINER.endpoint, JOINER.node_id, AlertReason.SILENT)
-    observer.handler.unreached(unreached, observer.now)
+    observer.handler.unreached(unreached)
 
 
 def release_one_that_gives_up(observer: Observer) -> None:
