@@ -13,6 +13,7 @@ from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.cluster_discovery import ClusterDiscovery, ClusterSummary
 from rapid.protocol.context import Context
 from rapid.protocol.join.outcome import GaveUp
+from rapid.protocol.merge_attempt import MergeAttempt, merge_targets
 from rapid.protocol.merging import Merging
 from rapid.protocol.messages import JoinRequest, Leaving, NewClusterForced, Probe, Snapshot
 from rapid.protocol.outputs import MergeFailed, Notify, Output, Send
@@ -305,3 +306,66 @@ def test_an_attempt_ends_when_its_target_was_replaced_as_well() -> None:
     attempt = merger.merging.attempt
     assert attempt is not None
     assert attempt.cluster_id == ELSEWHERE
+
+
+def test_a_member_does_not_merge_into_a_cluster_that_its_own_has_replaced() -> None:
+    merger = Merger()
+    merger.context.lineage.enter((THERE,))
+    merger.meets(seen(5, b"a"))
+    assert merger.merging.attempt is None
+
+
+def test_a_member_that_returns_to_a_replaced_cluster_asks_each_of_its_members_that_it_hears() -> None:
+    merger = Merger()
+    merger.context.lineage.enter((THERE,))
+    merger.context.quorum_lost = True
+    for peer in (20, 21):
+        assert merger.merging.on_replaced_cluster(at(peer), seen(5, b"a"), leaving=False, now=1.0)
+    merger.meets(seen(5, b"a"), peer=22)
+    merger.meets(seen(9, b"e"), peer=23)
+    attempt = merger.merging.attempt
+    assert attempt is not None
+    assert [attempt.attempt.expects(at(peer)) for peer in (21, 22, 23)] == [True, True, False]
+    assert attempt.target == seen(5, b"a")
+
+
+def test_a_forced_cluster_is_asked_again_only_after_a_pause() -> None:
+    merger = Merger()
+    for now in (1.0, 100.0):
+        merger.merging.on_forced(merger.forced(1, 2), merger.view, leaving=False, now=now)
+        assert merger.merging.attempt is not None
+        assert merger.merging.attempt.target == seen(2, b"a")
+        merger.merging.fail("nobody answers", now)
+        merger.merging.on_forced(merger.forced(1, 2), merger.view, leaving=False, now=now)
+    assert (merger.stats["merges_started"], merger.stats["merges_failed"]) == (2, 2)
+
+
+def test_three_members_of_a_large_forced_cluster_are_asked() -> None:
+    targets = merge_targets(Merger(9).forced(*range(1, 9), sender=4), Random(1))
+    assert (targets[0], len(set(targets))) == (at(4), 3)
+
+
+def test_only_a_view_of_the_other_cluster_admits_a_member() -> None:
+    merger = Merger()
+    merger.meets(seen(5, b"a"))
+    theirs, attempt = merger.snapshot().configuration, merger.merging.attempt
+    assert attempt is not None
+    assert attempt.lets_in(theirs)
+    assert not attempt.lets_in(Configuration.of(ELSEWHERE, 8, theirs.members, LAN.k))
+    assert not attempt.gives_way_to((HERE, ELSEWHERE))
+    attempt.heard(at(20), seen(5, b"a", quorum_lost=True, recent=True), 1.0)
+    assert attempt.arrived(theirs) == seen(4, b"a"), "the view is newer than what was heard"
+
+
+@pytest.mark.parametrize("size", [1, 2])
+@pytest.mark.parametrize("path", [(), (HERE, THERE)])
+def test_a_member_takes_leave_with_the_node_id_that_its_old_cluster_knows(
+    path: tuple[ClusterId, ...], size: int
+) -> None:
+    merger = Merger(size)
+    attempt = MergeAttempt(merger.context, [at(20)], seen(5, b"a"), 1.0, path)
+    at_once = attempt.take_leave(merger.view, quorum_lost=False, now=1.0)
+    assert at_once is (size == 1 or not path)
+    assert attempt.due == (1.0 if at_once else 1.0 + LAN.probe_timeout)
+    attempt.wake(1.1)
+    assert merger.sent(Leaving) == [(at(1), Leaving(at(0), merger.context.node_id, HERE, 1))] * (size - 1)

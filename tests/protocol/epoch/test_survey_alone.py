@@ -1,0 +1,100 @@
+"""The survey of one voter, round by round."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import inf
+
+import pytest
+
+from rapid.detection.alert import Alert, Status
+from rapid.detection.cut_detector import CutDetector
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import Endpoint
+from rapid.protocol.epoch.survey import ROUNDS, Survey
+from tests.protocol.harness import at
+from tests.protocol.process import LAN, state_of
+from tests.protocol.situations import HERE
+
+ALL = state_of(30).configuration
+FEW = Configuration.of(HERE, 7, [replace(one, votes=one.endpoint < at(3)) for one in ALL.members], LAN.k)
+FAILED = FEW.observers(at(0))[0]
+SUSPECTS = {FAILED, *FEW.subjects(FAILED)} - {at(0)}
+
+
+class Voter:
+    """Member 0, one of whose observers was reported at 0 s."""
+
+    def __init__(self) -> None:
+        self.detector, subject = CutDetector(FEW, LAN.h, LAN.l, 1), FEW.member(FAILED)
+        assert subject is not None
+        self.detector.add(Alert(None, subject, Status.DOWN, 0b11111))
+        self.survey = Survey(FEW, at(0), LAN)
+        self.survey.begin([FAILED], 0.0)
+        self.now = 0.0
+
+    def rounds(self, count: int) -> list[tuple[set[Endpoint], set[Endpoint]]]:
+        """Who is probed in each of the next rounds, and who is found silent."""
+        found = []
+        for _ in range(count):
+            self.now = self.survey.due
+            probed, silent = self.survey.wake(self.detector, self.now)
+            found.append(({one.endpoint for one in probed}, {one.endpoint for one in silent}))
+        return found
+
+
+@pytest.mark.parametrize(("mine", "pause"), [(FEW, LAN.probe_interval), (ALL, LAN.quorum_timeout)])
+def test_it_begins_a_while_after_the_first_report(mine: Configuration, pause: float) -> None:
+    survey = Survey(mine, at(0), LAN)
+    survey.begin([], 1.0)
+    survey.begin([at(5)], 2.0)
+    survey.begin([at(5), at(6)], 2.5)
+    assert survey.due == 2.0 + pause
+    assert survey.wake(Voter().detector, 2.6) == ([], [])
+
+
+def test_a_reported_member_and_its_subjects_are_found_silent_once_after_several_probes() -> None:
+    voter = Voter()
+    assert voter.rounds(ROUNDS) == [(SUSPECTS, set())] * ROUNDS
+    assert voter.rounds(ROUNDS) == [(set(), SUSPECTS)] + [(set(), set())] * (ROUNDS - 1)
+    assert voter.survey.due == pytest.approx(LAN.probe_interval + ROUNDS * LAN.probe_timeout)
+    assert voter.survey.revisions == dict.fromkeys(SUSPECTS, 0)
+
+
+def test_silent_members_are_probed_at_a_slower_pace_until_they_answer() -> None:
+    voter = Voter()
+    assert voter.rounds(2 * ROUNDS + 1)[-1] == (SUSPECTS, set())
+    assert voter.survey.due == voter.now + LAN.probe_interval
+    assert all(voter.survey.heard(endpoint, voter.now) for endpoint in SUSPECTS)
+    assert not voter.survey.heard(FAILED, voter.now), "that is reported once"
+    assert voter.rounds(1) == [(set(), set())]
+    assert voter.survey.due == inf
+
+
+def test_a_member_that_was_heard_has_a_pause_and_then_all_of_its_probes_again() -> None:
+    voter = Voter()
+    voter.rounds(ROUNDS)
+    assert not voter.survey.heard(FAILED, voter.now)
+    voter.survey.begin([FAILED, at(0)], voter.now)
+    rounds = voter.rounds(2 * ROUNDS)
+    assert [FAILED in probed for probed, _ in rounds] == [False] * 3 + [True] * ROUNDS + [False]
+    assert rounds[-1][1] == {FAILED}
+
+
+def test_each_change_of_mind_supersedes_the_one_before() -> None:
+    voter = Voter()
+    for turn in range(3):
+        voter.survey.begin([FAILED, at(40 + turn)], voter.now)
+        voter.rounds(2 * ROUNDS)
+        assert voter.survey.revisions[FAILED] == 2 * turn
+        assert voter.survey.heard(FAILED, voter.now)
+        assert voter.survey.revisions[FAILED] == 2 * turn + 1
+
+
+def test_after_a_proposal_it_reports_nothing_and_the_same_reports_do_not_begin_it_again() -> None:
+    voter = Voter()
+    voter.rounds(ROUNDS + 1)
+    voter.survey.end()
+    voter.survey.begin([FAILED], voter.now)
+    assert voter.survey.due == inf
+    assert not voter.survey.heard(FAILED, voter.now)

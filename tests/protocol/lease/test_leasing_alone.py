@@ -1,0 +1,138 @@
+"""What one member does with each message about leases."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from rapid.overlay.cut import Cut
+from rapid.protocol.context import Context
+from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.lease.drift import at_least, at_most
+from rapid.protocol.lease.leasing import Leasing
+from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest
+from rapid.protocol.outputs import LeaseRenewed, Notify, Output, Rejected, Send
+from tests.protocol.harness import at
+from tests.protocol.process import LAN, state_of
+from tests.protocol.situations import HERE
+
+
+class Holder:
+    """A member that does exclusive work since 0 s, and has not released its view."""
+
+    def __init__(self, size: int = 3, *, keeps: bool = False) -> None:
+        self.view = mine = state_of(size).configuration
+        ordered = [one.endpoint for one in sorted(mine.members, key=lambda one: one.node_id)]
+        self.keeper, self.me = ordered[0], ordered[0 if keeps else -1]
+        self.context = Context(self.me, LAN, Random(1), {})
+        self.context.lease.use(True, 0.0)
+        self.context.lease.begin(mine, None, 0.0)
+        self.epoch = Epoch(self.context, mine, 0.0)
+        self.leasing = Leasing(self.context, self.epoch)
+
+    def hears(self, message: LeaseMessage, now: float = 0.0) -> list[Output]:
+        self.leasing.receive(message, now)
+        return self.context.outbox.drain()
+
+    def wake(self) -> list[Output]:
+        self.leasing.wake(self.leasing.due)
+        return self.context.outbox.drain()
+
+    def request(self) -> int:
+        """Have it ask the keeper; return the number of the request."""
+        [output] = self.wake()
+        assert isinstance(output, Send)
+        assert isinstance(output.message, LeaseRequest)
+        assert output.to == self.keeper
+        return output.message.number
+
+    def grant(self, now: float) -> LeaseGrant:
+        """Its answer to query 5."""
+        [output] = self.hears(LeaseQuery(self.keeper, HERE, 7, 5, LAN.lease), now)
+        assert isinstance(output, Send)
+        assert isinstance(output.message, LeaseGrant)
+        assert output.to == self.keeper
+        return output.message
+
+
+def renewed(*, settled: bool, installed: bool) -> list[Output]:
+    return [Notify(LeaseRenewed(HERE, 7, at_most(LAN.lease), settled, installed))]
+
+
+def test_a_version_stays_settled_when_an_older_answer_comes_later() -> None:
+    holder = Holder()
+    number = holder.request()
+    for said, told in ((False, False), (True, True), (False, True)):
+        answer = Lease(holder.keeper, HERE, 7, number, 0.0, said, said)
+        assert holder.hears(answer) == renewed(settled=told, installed=told)
+    assert holder.hears(replace(answer, number=number + 1)) == []
+
+
+def test_a_member_that_departs_neither_asks_for_a_lease_nor_takes_one() -> None:
+    holder = Holder()
+    number = holder.request()
+    holder.leasing.departs = True
+    assert holder.hears(Lease(holder.keeper, HERE, 7, number, 0.0, settled=True, installed=True)) == []
+    due = holder.leasing.due
+    assert holder.grant(due).request == 0
+    assert holder.wake() == []
+    assert holder.leasing.due == due + LAN.lease
+
+
+def test_a_grant_says_how_long_former_members_may_work_and_carries_a_request_that_is_due() -> None:
+    holder = Holder()
+    number = holder.request()
+    former = at_least(LAN.lease) - 0.01
+    assert holder.grant(0.01) == LeaseGrant(holder.me, HERE, 7, 5, True, False, former)
+    assert holder.grant(9.0) == LeaseGrant(holder.me, HERE, 7, 5, True, False, 0.0, number + 1)
+
+
+def test_a_member_that_has_voted_grants_nothing() -> None:
+    holder = Holder()
+    holder.epoch.agreement.propose(Cut.of(), 0.0)
+    holder.context.outbox.drain()
+    assert not holder.grant(0.0).granted
+
+
+def test_a_keeper_that_waits_is_told_of_the_release_once_and_that_is_no_grant() -> None:
+    holder = Holder()
+    holder.grant(9.0)
+    holder.leasing.released(9.0)
+    holder.context.lease.release(HERE, 7)
+    holder.leasing.released(9.0)
+    holder.leasing.released(9.0)
+    told = LeaseGrant(holder.me, HERE, 7, 5, granted=False, released=True, former=0.0)
+    assert holder.context.outbox.drain() == [Send(holder.keeper, told)]
+
+
+@pytest.mark.parametrize("kind", [LeaseRequest, LeaseQuery])
+def test_a_lease_of_another_duration_is_rejected(kind: type[LeaseRequest | LeaseQuery]) -> None:
+    assert Holder().hears(kind(at(1), HERE, 7, 5, 9.0)) == [
+        Notify(Rejected("lease_of_other_duration", at(1)))
+    ]
+
+
+def test_a_grant_that_nobody_asked_for_has_no_effect() -> None:
+    assert Holder().hears(LeaseGrant(at(1), HERE, 7, 5, granted=True, released=True, former=0.0)) == []
+
+
+def test_the_only_member_is_its_own_keeper_and_voter() -> None:
+    holder = Holder(1)
+    assert holder.wake() == renewed(settled=False, installed=True)
+    holder.context.lease.release(HERE, 7)
+    holder.leasing.released(0.0)
+    outputs = [output for _ in range(5) for output in holder.wake()]
+    events = [output.event for output in outputs if isinstance(output, Notify)]
+    assert len(events) == len(outputs)
+    assert any(isinstance(event, LeaseRenewed) and event.settled for event in events)
+
+
+def test_a_keeper_asks_silent_voters_again_when_that_is_due() -> None:
+    holder = Holder(keeps=True)
+    queries = holder.wake()
+    assert len(queries) == 2
+    holder.leasing.wake(holder.leasing.due - 0.01)
+    assert holder.context.outbox.drain() == []
+    assert sorted(map(repr, holder.wake())) == sorted(map(repr, queries))

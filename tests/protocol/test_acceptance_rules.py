@@ -1,0 +1,91 @@
+"""The rules of acceptance as a table: the state of a process, a header, and the reason for a refusal."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from rapid.protocol.acceptance import VERSIONS_AHEAD
+from rapid.protocol.messages import (
+    Admitted,
+    Cuts,
+    Decided,
+    GossipBatch,
+    Header,
+    JoinerUnreachable,
+    Leaving,
+    NewClusterForced,
+    Probe,
+    Snapshot,
+)
+from tests.protocol.harness import at
+from tests.protocol.process import Process
+from tests.protocol.situations import ELSEWHERE, FORMER, HERE, evicted, joining, member, merging, observed
+
+TOO_FAR = 7 + VERSIONS_AHEAD + 1
+PEER, STRANGER = at(1), at(66)
+
+
+def behind() -> Process:
+    """A member that has asked member 1 for what it has missed."""
+    process = member()
+    process.hears(Probe(PEER, process.node.node_id, 0, HERE, 8, 0, 3))
+    return process
+
+
+def mover() -> Process:
+    """A member that has asked the observers of another cluster."""
+    merging(process := member(merge=True))
+    return process
+
+
+@pytest.mark.parametrize(
+    ("state", "header", "reason"),
+    [
+        (joining, Header(Admitted, PEER), None),
+        (joining, Header(Admitted, STRANGER), "unrequested_admission"),
+        (member, Header(Admitted, STRANGER), None),
+        (member, Header(Decided, PEER, HERE, TOO_FAR - 1), None),
+        (member, Header(Decided, PEER, HERE, TOO_FAR), "implausible_version"),
+        (member, Header(Decided, PEER, ELSEWHERE, 7), "decision_of_other_cluster"),
+        (joining, Header(Decided, PEER, HERE, 7), "decision_of_other_cluster"),
+        (member, Header(Decided, STRANGER, HERE, 6), "late_decision"),
+        (member, Header(Decided, STRANGER, HERE, 7), "decision_of_non_member"),
+        (evicted, Header(Decided, STRANGER, HERE, 8), "decision_of_non_member"),
+        (member, Header(Leaving, STRANGER, HERE), None),
+        (member, Header(Leaving, PEER, ELSEWHERE), "leave_of_non_member"),
+        (evicted, Header(Leaving, PEER, HERE), "leave_of_non_member"),
+        (joining, Header(Leaving, PEER, HERE), "leave_of_non_member"),
+        (member, Header(JoinerUnreachable, PEER), None),
+        (member, Header(JoinerUnreachable, STRANGER), "unknown_relayed_joiner"),
+        (evicted, Header(JoinerUnreachable, PEER), "unknown_relayed_joiner"),
+        (joining, Header(GossipBatch, STRANGER, HERE, 7), None),
+        (member, Header(GossipBatch, STRANGER, HERE, 7), "gossip_of_non_member"),
+        (mover, Header(GossipBatch, STRANGER, ELSEWHERE, 9), None),
+        (mover, Header(GossipBatch, STRANGER, FORMER, 9), "gossip_of_other_cluster"),
+        (behind, Header(Cuts, PEER, HERE, 7), None),
+        (behind, Header(Cuts, at(2), HERE, 7), "unrequested_cuts"),
+        (behind, Header(Cuts, PEER, ELSEWHERE, 7), "cuts_of_other_cluster"),
+        (behind, Header(Cuts, PEER, HERE, TOO_FAR), "implausible_version"),
+        (evicted, Header(Cuts, PEER, HERE, 7), "cuts_of_other_cluster"),
+        (observed, Header(Cuts, PEER, HERE, 7), "cuts_of_other_cluster"),
+        (behind, Header(Snapshot, PEER, HERE, 8, 10), None),
+        (behind, Header(Snapshot, PEER, HERE, 8, 9), "snapshot_with_other_k"),
+        (observed, Header(Snapshot, PEER, HERE, 7, 10), None),
+        (observed, Header(Snapshot, STRANGER, HERE, 7, 10), "unrequested_snapshot"),
+        (observed, Header(Snapshot, PEER, HERE, TOO_FAR, 10), "implausible_version"),
+        (observed, Header(Snapshot, PEER, ELSEWHERE, TOO_FAR, 10), None),
+        (mover, Header(Snapshot, PEER, ELSEWHERE, 9, 10), None),
+        (mover, Header(Snapshot, PEER, HERE, 9, 10), "unrequested_snapshot"),
+        (member, Header(NewClusterForced, PEER, HERE, 7, 10), None),
+        (member, Header(NewClusterForced, PEER, HERE, TOO_FAR, 10), "implausible_version"),
+        (member, Header(NewClusterForced, STRANGER, HERE, 7, 10), "new_cluster_of_non_member"),
+        (member, Header(NewClusterForced, PEER, HERE, 7, 9), "new_cluster_without_member"),
+        (evicted, Header(NewClusterForced, PEER, HERE, 7, 10), "new_cluster_without_member"),
+    ],
+)
+def test_a_header_is_accepted_or_refused_for_a_reason(
+    state: Callable[[], Process], header: Header, reason: str | None
+) -> None:
+    assert state().node.refusal(header) == reason

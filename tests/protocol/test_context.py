@@ -1,0 +1,123 @@
+"""What the parts of a node share: who this process is, whom it knows, and what it puts out."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+from typing import Any
+
+import pytest
+
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import PROTOCOL_LEVEL, Member
+from rapid.protocol.context import ANY_NODE, Context
+from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.known_peers import KnownPeers
+from rapid.protocol.messages import Probe, Restarted
+from rapid.protocol.outbox import Outbox
+from rapid.protocol.outputs import HealthCheckRequest, Notify, Rejected, Reply, Send
+from tests.protocol.harness import at
+from tests.protocol.process import LAN, removal, state_of
+from tests.protocol.situations import HERE, OTHER
+
+FIVE = state_of(5).configuration
+
+
+def context_of(configuration: Configuration | None = None, **options: Any) -> Context:
+    """The context of process 0, as a member of this configuration."""
+    context = Context(at(0), options.pop("settings", LAN), Random(1), {"zone": "a"}, **options)
+    if configuration is not None:
+        context.install(configuration)
+        context.member = configuration.member(at(0)) or context.member
+    return context
+
+
+def test_a_new_process_is_as_its_application_prefers_and_knows_nobody() -> None:
+    context = context_of(votes=False, level=1, cluster_name="shop")
+    assert context.member == context.preferred == Member(at(0), context.node_id, {"zone": "a"}, votes=False)
+    assert (context.node_id.level, context.outbox.cluster_name) == (1, "shop")
+    assert (context.wanted, context.seeds, context.known_seeds, context.failing) == (None, (), (), 0)
+    assert context_of().member.votes
+
+
+def test_an_update_keeps_what_it_does_not_name() -> None:
+    context = context_of()
+    context.update(None, False)
+    assert context.wanted == replace(context.member, votes=False)
+    context.update({"zone": "b"}, None)
+    assert context.wanted == context.preferred == Member(at(0), context.node_id, {"zone": "b"}, votes=False)
+
+
+def test_a_renewed_process_has_another_id_and_no_vote_that_it_did_not_want() -> None:
+    context = context_of(FIVE, votes=False)
+    before = {context.node_id, context.preferred.node_id}
+    context.renew()
+    assert context.node_id not in before
+    assert context.node_id.level == PROTOCOL_LEVEL
+    assert not context.member.votes
+
+
+def test_the_position_says_how_far_a_process_is_in_a_cluster() -> None:
+    assert context_of().position() == (None, 0, 0, 0, 0, False, False)
+    context = context_of(FIVE)
+    assert context.position() == (HERE, 7, 0, 0, 0, False, False)
+    context.gossip = Epoch(context, FIVE, 0.0).gossip
+    assert context.position() == (HERE, 7, context.gossip.digest, 5, 0, False, False)
+
+
+@pytest.mark.parametrize("number", [(), (4,)])
+def test_probes_name_their_target_their_number_and_the_position(number: tuple[int, ...]) -> None:
+    context, other, sequence = context_of(FIVE), state_of(5, 1).member, sum(number)
+    context.probe(other, *number)
+    context.probe_address(at(2), *number)
+    context.probe_without_position(at(3))
+    context.request_health_check(other, *number)
+    assert context.outbox.drain() == [
+        Send(at(1), Probe(at(0), other.node_id, sequence, HERE, 7, 0)),
+        Send(at(2), Probe(at(0), ANY_NODE, sequence, HERE, 7, 0)),
+        Send(at(3), Probe(at(0), ANY_NODE, 0, None, 0, 0)),
+        HealthCheckRequest(other, sequence),
+    ]
+
+
+def test_members_former_members_and_seeds_are_known() -> None:
+    context = context_of()
+    context.seeds = (at(7),)
+    assert not context.is_known(at(1))
+    assert context.install(FIVE) is None
+    assert context.install(state_of(2).configuration) is FIVE
+    assert [number for number in range(9) if context.is_known(at(number))] == [0, 1, 2, 3, 4, 7]
+
+
+def test_the_member_that_has_been_gone_longest_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rapid.protocol.known_peers.PAST_LIMIT", 2)
+    peers = KnownPeers()
+    for gone in (1, 2, 1, 3):
+        peers.installed(FIVE, FIVE.apply(removal(FIVE, gone)))
+    assert [number for number in range(5) if peers.include(at(number), None, ())] == [1, 3]
+
+
+def test_outputs_are_taken_once_and_in_order() -> None:
+    outbox, message = Outbox(), Probe(at(0), OTHER, 0, None, 0, 0)
+    outbox.answer("a connection", at(1), message)
+    outbox.answer(None, at(1), message)
+    outbox.reject("reason", at(2))
+    assert outbox.drain() == [
+        Reply("a connection", message),
+        Send(at(1), message),
+        Notify(Rejected("reason", at(2))),
+    ]
+    assert outbox.drain() == []
+    assert not message.cluster_name
+    outbox.reject("reason", None)
+    assert outbox.stats == {"rejected:reason": 2}
+
+
+def test_messages_that_may_reach_another_service_get_the_name_of_the_cluster() -> None:
+    outbox = Outbox("shop")
+    outbox.send(at(1), Probe(at(0), OTHER, 0, None, 0, 0))
+    outbox.send(at(1), Restarted(at(0), OTHER))
+    assert outbox.drain() == [
+        Send(at(1), Probe(at(0), OTHER, 0, None, 0, 0, cluster_name="shop")),
+        Send(at(1), Restarted(at(0), OTHER)),
+    ]

@@ -1,0 +1,29 @@
+"""A member asks for its update again and again, since messages may be lost and voters may have failed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from rapid.overlay.configuration import Configuration
+from rapid.protocol.epoch.audience import rotated
+from rapid.protocol.messages import UpdateRequest
+from rapid.protocol.outputs import Send
+from rapid.protocol.update_procedure import UpdateProcedure
+from tests.protocol.harness import at
+from tests.protocol.process import LAN, state_of
+from tests.protocol.situations import HERE
+from tests.protocol.test_context import context_of
+
+
+def test_each_request_goes_to_the_next_five_voters() -> None:
+    members = [replace(one, votes=one.endpoint != at(0)) for one in state_of(16).configuration.members]
+    mine = Configuration.of(HERE, 7, members, LAN.k)
+    context = context_of(mine)
+    wanted = replace(context.member, metadata={"zone": "b"})
+    update = UpdateProcedure(context, wanted, 3.0)
+    assert update.due == 3.0
+    for _ in range(3):
+        update.ask(mine, update.due)
+    request = UpdateRequest(at(0), wanted, HERE, 7)
+    assert context.outbox.drain() == [Send(voter, request) for voter in rotated(mine.voters, at(0))]
+    assert update.due == 3.0 + 3 * LAN.join_attempt_timeout
