@@ -71,9 +71,13 @@ class Forcing:
         if (question := self.question) is None:
             return
         self.question = question.again(configuration, now)
-        if self.question is None:
-            version = question.configuration.version
-            self._reject(question, f"version {version} has given way to a new one: it is not needed any more")
+        if self.question is not None:
+            return
+        if configuration.cluster_id == question.configuration.cluster_id:
+            reason = "the view kept changing while its members were asked: try again if the quorum stays lost"
+        else:
+            reason = f"{self._context.me} has joined cluster {configuration.cluster_id} in the meantime"
+        self._reject(question, reason)
 
     def _reject(self, question: ForceNewCluster, reason: str) -> None:
         if question.asked_for:

@@ -110,6 +110,7 @@ class Stragglers:
         self._waiting.clear()
         self._urgent.clear()
         self._strangers.clear()
+        self._founded = None
         self._rare_at = self._urgent_at = inf
 
 

@@ -103,3 +103,11 @@ def test_an_address_at_which_a_stranger_answers_is_not_probed_again() -> None:
     left.close()
     assert left.due == inf
     assert at(1) not in left
+
+
+def test_a_cluster_that_this_process_has_left_is_not_forced_again() -> None:
+    _, old = asked(3)
+    left = Stragglers(LAN, Random(1))
+    left.begin(at(0), old, old, 0.0, urgent=True)
+    left.close()
+    assert left.take_failed() is None
