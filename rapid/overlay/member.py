@@ -155,7 +155,7 @@ class ClusterId(Identifier):
 
 
 class Metadata(dict[str, str]):
-    """A dictionary that does not change; it may be pickled and copied, and given to ``json``."""
+    """Checked metadata, which do not change; they may be pickled and copied, and given to ``json``."""
 
     __slots__ = ()
 
@@ -198,7 +198,7 @@ class Member:
     """Whether the member takes part in the agreement on views. Each cluster has at least one voter."""
 
     def __post_init__(self) -> None:
-        if self.metadata is not _NO_METADATA:
+        if type(self.metadata) is not Metadata:
             object.__setattr__(self, "metadata", checked_metadata(self.metadata))
 
 

@@ -6,7 +6,7 @@ so that errors can be counted by reason.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sized
+from collections.abc import Iterable, Mapping, Sized
 from functools import lru_cache
 from math import inf
 from typing import Final, TypeVar
@@ -22,6 +22,7 @@ from rapid.overlay.member import (
     Identifier,
     Member,
     NodeId,
+    checked_metadata,
 )
 from rapid.proto import rapid_pb2 as pb
 
@@ -76,6 +77,8 @@ CACHED_SUBJECT = 256
 CACHED_CUT = 8 * 1024
 """The largest subject of an alert, and the largest cut, that are decoded only once, in bytes. Gossip brings
 the same ones from every neighbour."""
+CACHED_ENTRIES = 8
+"""Metadata with so few entries are checked once, and shared: many members have the same ones."""
 
 _STATUSES_BY_NUMBER: Final = {int(status): status for status in Status}
 _REASONS_BY_NUMBER: Final = {int(reason): reason for reason in AlertReason}
@@ -155,13 +158,21 @@ def member(value: Member) -> pb.Member:
 
 
 def read_member(raw: pb.Member) -> Member:
-    node_id = read_identifier(NodeId, raw.node_id)
-    if not raw.metadata:
-        return Member(read_endpoint(raw.endpoint), node_id, votes=not raw.non_voter)
+    node_id, metadata = read_identifier(NodeId, raw.node_id), raw.metadata
+    # items() of protobuf's maps is written in Python, and takes longer
+    entries = tuple([(key, metadata[key]) for key in metadata]) if metadata else ()
+    read = _cached_metadata if len(entries) <= CACHED_ENTRIES else _read_metadata
+    return Member(read_endpoint(raw.endpoint), node_id, read(entries), not raw.non_voter)
+
+
+def _read_metadata(entries: tuple[tuple[str, str], ...]) -> Mapping[str, str]:
     try:
-        return Member(read_endpoint(raw.endpoint), node_id, dict(raw.metadata), not raw.non_voter)
+        return checked_metadata(dict(entries))
     except MetadataError as error:
         raise WireError(METADATA) from error
+
+
+_cached_metadata = lru_cache(maxsize=16)(_read_metadata)
 
 
 def removal(value: Removal) -> pb.Removal:
