@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -26,7 +27,14 @@ BUILD = ROOT / "build" / "mutants"
 MUTMUT = str(Path(sys.executable).with_name("mutmut"))
 KILLED = ("killed", "timeout")
 """The outcomes that count as found. A mutant that never ends is found, too."""
-PYTEST_OPTIONS = ("--hypothesis-profile=mutants", "--assert=plain", "-p", "no:xdist", "-p", "no:anyio")
+PYTEST_OPTIONS = (
+    *("--hypothesis-profile=mutants", "--assert=plain", "--tb=no"),
+    *("-p", "no:cacheprovider", "-p", "no:unraisableexception"),
+)
+PYTEST_VARIABLES = {
+    "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+    "PYTEST_PLUGINS": "_hypothesis_pytestplugin,pytest_asyncio.plugin,pytest_timeout",
+}
 """pytest starts once for each mutant, so it does without what these tests do not need."""
 DIFFS = """
 import json, sys
@@ -189,7 +197,7 @@ def run(scope: Scope, jobs: int, *, again: bool = False) -> Result:
     work = prepare(scope)
     with (work / "log").open("w") as log:
         command = [MUTMUT, "run", "--max-children", str(jobs), *only]
-        status = subprocess.call(command, cwd=work, stdout=log, stderr=log)
+        status = subprocess.call(command, cwd=work, env=os.environ | PYTEST_VARIABLES, stdout=log, stderr=log)
     if status:
         raise SystemExit(f"mutmut failed on {scope.module}: exit status {status}; see {work / 'log'}")
     result, names = Result(scope), []

@@ -94,6 +94,15 @@ def test_every_listed_module_and_test_file_exists() -> None:
             assert (ROOT / path).is_file(), path
 
 
+def test_every_module_with_a_score_and_a_function_is_mutated() -> None:
+    table = tomllib.loads((HERE / "scopes.toml").read_text())
+    for path in (path for folder in table["scores"] for path in (ROOT / folder).rglob("*.py")):
+        nodes = ast.walk(ast.parse(path.read_text()))
+        # mutmut skips properties
+        if any(isinstance(node, ast.FunctionDef) and not node.decorator_list for node in nodes):
+            assert path.relative_to(ROOT).as_posix() in table["modules"]
+
+
 def test_every_listed_mutant_changes_a_line_that_its_function_has() -> None:
     listed = read_known((HERE / "known.toml").read_text())
     for mutant in listed.equivalent | listed.open:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from importlib.util import module_from_spec
 
 import pytest
 
+from rapid.protocol import acceptance
 from rapid.protocol.acceptance import VERSIONS_AHEAD
 from rapid.protocol.messages import (
     Admitted,
@@ -25,6 +27,15 @@ from tests.protocol.situations import ELSEWHERE, FORMER, HERE, evicted, joining,
 
 TOO_FAR = 7 + VERSIONS_AHEAD + 1
 PEER, STRANGER = at(1), at(66)
+
+
+@pytest.fixture(autouse=True)
+def _rules_made_anew(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Some rules are made at the import, which comes before `make mutants` switches a mutant on."""
+    spec = acceptance.__spec__
+    assert spec.loader is not None
+    spec.loader.exec_module(module := module_from_spec(spec))
+    monkeypatch.setattr(acceptance, "RULES", module.RULES)
 
 
 def behind() -> Process:

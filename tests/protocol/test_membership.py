@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member
@@ -28,6 +29,7 @@ from rapid.protocol.messages import (
     Leaving,
     Message,
     ObserveRequest,
+    Probe,
     ProbeAck,
     Snapshot,
     UpdateRequest,
@@ -35,7 +37,7 @@ from rapid.protocol.messages import (
 from rapid.protocol.outputs import LeaseRenewed, QuorumLost, QuorumRestored, Rejected, Reply
 from tests.protocol.harness import at
 from tests.protocol.process import LAN, Process, decide, member_of, removal, state_of
-from tests.protocol.situations import HERE, OTHER, answers
+from tests.protocol.situations import ELSEWHERE, HERE, OTHER, answers, merging
 
 ALL_RINGS = (1 << LAN.k) - 1
 ZONE = {"zone": "b"}
@@ -119,6 +121,7 @@ def test_a_decision_without_contents_is_installed_or_asked_for(
     request = ConfigurationRequest(at(0), HERE, 7, insider.node.node_id)
     assert insider.state.configuration.version == 7 + installs
     assert insider.sent(ConfigurationRequest) == [(at(2), request)] * asks
+    assert not insider.events(Rejected)
 
 
 def test_a_decision_whose_digest_is_not_that_of_its_cut_is_rejected() -> None:
@@ -135,6 +138,23 @@ def test_gossip_of_the_next_epoch_is_kept_and_its_sender_asked_for_the_cut() -> 
     assert [to for to, _ in insider.sent(ConfigurationRequest)] == [at(3)]
     decide(insider, Cut.of())
     assert cut.digest in insider.state.epoch.agreement.proposals
+
+
+def test_gossip_of_the_cluster_that_a_member_merges_into_is_kept_until_it_is_there() -> None:
+    insider = Insider(view_of(3), merge=True)
+    arrival, cut = merging(insider), Cut.of()
+    insider.hears(GossipBatch(at(1), ELSEWHERE, 9, proposals=(cut,)))
+    assert not insider.sent(ConfigurationRequest)
+    insider.hears(arrival)
+    assert cut.digest in insider.state.epoch.agreement.proposals
+
+
+def test_an_observer_probes_a_joiner_that_only_others_have_reported() -> None:
+    insider, joiner = Insider(view_of(3)), Member(at(9), OTHER)
+    own = ring_bits(insider.state.configuration.subjects(at(9)), at(0))
+    insider.hears(GossipBatch(at(1), HERE, 7, (Alert(None, joiner, Status.UP, ALL_RINGS & ~own),)), 0.0)
+    insider.run(LAN.reinforcement_timeout + 0.1)
+    assert at(9) in dict(insider.sent(Probe))
 
 
 def test_a_full_state_is_answered_by_one_that_asks_for_no_answer() -> None:
@@ -339,3 +359,12 @@ def test_a_query_for_the_next_version_is_answered_once_that_is_installed() -> No
     decide(insider, Cut.of(), 9.0)
     grant = LeaseGrant(at(0), HERE, 8, 5, granted=True, released=True, former=0.0)
     assert insider.sent(LeaseGrant) == [(at(1), grant)]
+
+
+def test_a_keeper_that_waits_is_told_when_the_application_has_released_the_view() -> None:
+    insider = Insider(view_of(3))
+    insider.node.use_lease(True, 0.0)
+    decide(insider, Cut.of())
+    insider.hears(LeaseQuery(at(1), HERE, 8, 5, LAN.lease))
+    insider.node.release(HERE, 8, 1.0)
+    assert [grant.released for _, grant in insider.sent(LeaseGrant)] == [False, True]

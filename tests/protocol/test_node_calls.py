@@ -46,6 +46,7 @@ from rapid.settings import Settings
 from tests.protocol.fakes import named
 from tests.protocol.harness import at, view
 from tests.protocol.process import Process, decide, founder, member_of, removal, state_of
+from tests.protocol.situations import joining
 
 LAN = Settings.lan()
 OTHER = NodeId(b"other process   ")
@@ -534,3 +535,17 @@ def test_only_a_durable_node_puts_out_its_state_and_before_all_that_follows_from
     leaving.drain()
     leaving.leave(1.0)
     assert leaving.drain()[0] == Save(None), "although it is still a member"
+
+
+def test_a_joiner_turns_to_the_next_seed_as_soon_as_a_connection_fails() -> None:
+    process = joining(1, 2)
+    process.node.send_failed(at(1), 0.01, refused=False)
+    process.run(0.01)
+    assert [to for to, _ in process.sent(JoinRequest)] == [at(1), at(2)]
+
+
+def test_a_process_that_is_still_joining_forces_no_cluster() -> None:
+    process = joining()
+    process.node.force_new_cluster(0.0)
+    [rejected] = process.events(ForceNewClusterRejected)
+    assert "is not a member" in rejected.reason

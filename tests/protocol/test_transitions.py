@@ -8,14 +8,17 @@ from typing import Any
 import pytest
 
 from rapid.overlay.cut import Cut, Removal
+from rapid.overlay.member import ClusterId
 from rapid.protocol.messages import (
     Decided,
     GossipBatch,
     JoinReply,
+    JoinRequest,
     JoinStatus,
     Leaving,
     NewClusterForced,
     Probe,
+    ProbeAck,
     Snapshot,
 )
 from rapid.protocol.outputs import (
@@ -28,9 +31,10 @@ from rapid.protocol.outputs import (
     QuorumRestored,
 )
 from tests.protocol.harness import at, view
-from tests.protocol.process import LAN, decide, founder, member_of, removal, state_of
+from tests.protocol.process import LAN, Process, decide, founder, member_of, removal, state_of
 from tests.protocol.situations import (
     ELSEWHERE,
+    FORMER,
     HERE,
     OTHER,
     admit,
@@ -168,3 +172,74 @@ def test_the_pause_before_rejoining_grows_with_each_eviction() -> None:
     ]
     decide(process, removal(again, 0), 2.0)
     assert process.node.deadline() == pytest.approx(2.0 + 4 * LAN.join_backoff, abs=2 * LAN.join_backoff)
+
+
+def position(process: Process, now: float) -> ProbeAck:
+    """What it says of its cluster."""
+    [ack] = answers(process, Probe(at(9), OTHER, 1, None, 0, 0), "a connection", now)
+    assert isinstance(ack, ProbeAck)
+    return ack
+
+
+def test_a_founder_says_that_its_cluster_is_recent() -> None:
+    ack = position(founder(), 0.0)
+    assert ack.recent
+    assert isinstance(ack.cluster_id, ClusterId)
+
+
+def test_a_cluster_that_has_ended_is_replaced_only_after_the_lease_on_it() -> None:
+    process = member(0, 1, size=2)
+    process.node._context.lease.until = 3.0
+    run(process, 2.9, answered=True)
+    assert view(process.node).cluster_id == HERE
+    process.node.wake(3.0)
+    assert view(process.node).cluster_id != HERE
+
+
+def test_a_member_that_leaves_does_not_replace_a_cluster_that_has_ended() -> None:
+    process = member(0, 1, size=2)
+    process.node.leave(0.0)
+    run(process, 1.5, answered=True)
+    assert view(process.node).cluster_id == HERE
+
+
+def test_a_forced_cluster_that_has_ended_is_forced_again() -> None:
+    process = member_of(2)
+    run(process, 6.0, answered=True)
+    assert view(process.node).endpoints == (at(0),)
+    assert process.node.replaced(HERE)
+
+
+@pytest.mark.parametrize("recent", [True, False])
+def test_a_member_that_has_returned_from_a_recent_cluster_moves_no_further(recent: bool) -> None:
+    process = joining()
+    process.hears(JoinReply(at(1), JoinStatus.SAFE_TO_JOIN, HERE, 6, (at(1),), attempt=1, recent=recent), 0.0)
+    admit(process, 0.0)
+    process.hears(merging(process))
+    process.hears(Probe(at(1), OTHER, 1, FORMER, 8, 0, 50))
+    assert (process.node.joining_id is None) is recent
+
+
+@pytest.mark.parametrize("resets", [True, False])
+def test_only_an_epoch_reset_discards_the_verdicts_on_subjects(resets: bool) -> None:
+    versions = set[int]()
+    process = member(size=5, alerted=lambda configuration, _: versions.add(configuration.version))
+    run(process, 20.0)
+    decide(process, Cut.of() if resets else removal(view(process.node), 4), 20.0)
+    run(process, 20.6)
+    assert versions == ({7} if resets else {7, 8})
+
+
+def test_an_operators_question_goes_on_in_the_next_view() -> None:
+    process = member(size=5)
+    process.node.force_new_cluster(0.0)
+    decide(process, Cut.of(), 0.0)
+    run(process, 3.0)
+    assert (view(process.node).version, view(process.node).size) == (9, 1)
+
+
+def test_an_evicted_first_seed_founds_no_cluster_while_most_former_voters_may_live() -> None:
+    process = evicted(0, 1)
+    run(process, 10.0, answered=True)
+    assert process.sent(JoinRequest)[-1][1].node_id == process.node.node_id
+    assert process.node.epoch is None

@@ -10,6 +10,7 @@ import pytest
 
 from rapid.errors import SettingsError
 from rapid.overlay.member import CLUSTER_NAME_LIMIT, ClusterId, Endpoint, Member, NodeId
+from rapid.protocol.admission.cluster_name import answer
 from rapid.protocol.context import ANY_NODE
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
@@ -250,3 +251,14 @@ def test_clusters_of_two_names_form_side_by_side_in_one_world() -> None:
     views = [world.view_of(address) for address in (*cache, *jobs)]
     assert [found.size for found in views if found] == [3] * 6
     assert len({found.cluster_id for found in views if found}) == 2
+
+
+def test_a_process_of_another_name_learns_who_answers_and_nothing_of_the_cluster() -> None:
+    mine, theirs = NodeId(b"m" * 16), NodeId(b"t" * 16)
+    probe = Probe(at(1), mine, 4, None, 0, 0, cluster_name="bank")
+    request = JoinRequest(at(1), theirs, 1, 10, 9, 3, attempt=5, cluster_name="bank")
+    detail = "its cluster name is 'bank', this cluster's is 'shop'"
+    refusal = JoinReply(at(0), JoinStatus.INCOMPATIBLE, None, 0, (), detail, mine, 5)
+    assert answer(probe, at(0), mine, "shop") == ProbeAck(at(0), mine, 4, None, 0, 0)
+    assert answer(request, at(0), mine, "shop") == refusal
+    assert answer(refusal, at(0), mine, "shop") is None

@@ -2,15 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from math import inf
-
-import pytest
-
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import ClusterId, Member
-from rapid.protocol.force.force_alone import ATTEMPTS, ForceAlone
+from rapid.overlay.member import ClusterId
 from rapid.protocol.force.force_new_cluster import REPEATS, TIMEOUT
 from rapid.protocol.force.forcing import Forcing
 from rapid.protocol.force.succession import Succession
@@ -18,7 +12,7 @@ from rapid.protocol.messages import NewClusterForced, ProbeAck
 from rapid.protocol.outputs import ForceNewClusterRejected, Notify, Send
 from tests.protocol.harness import at
 from tests.protocol.process import LAN, state_of
-from tests.protocol.situations import ELSEWHERE, HERE, OTHER
+from tests.protocol.situations import ELSEWHERE, HERE
 from tests.protocol.test_context import FIVE, context_of
 
 
@@ -97,33 +91,3 @@ def test_an_operator_is_told_when_another_one_was_faster() -> None:
     operator.forcing.start(FIVE, 0.0)
     operator.forcing.installed(Configuration.of(ELSEWHERE, 8, FIVE.members, LAN.k), 0.0)
     assert operator.rejections() == [f"{at(0)} has joined cluster {ELSEWHERE} in the meantime"]
-
-
-# -- at an evicted process
-
-
-def test_an_evicted_process_asks_several_times_within_two_probe_timeouts() -> None:
-    force = ForceAlone(FIVE, [at(1)], LAN, 10.0)
-    assert force.targets == [at(1)]
-    assert all(force.ask(force.due) for _ in range(ATTEMPTS))
-    assert force.due == pytest.approx(10.0 + 2 * LAN.probe_timeout)
-    assert not force.ask(force.due)
-    assert force.due == inf
-
-
-def test_an_evicted_process_founds_no_cluster_while_a_peer_is_in_one() -> None:
-    force = ForceAlone(FIVE, [at(1)], LAN, 0.0)
-    force.answered(at(1), None, 0)
-    force.answered(at(1), HERE, 0)
-    assert force.refusal() is None
-    force.answered(at(1), HERE, 4)
-    assert force.refusal() == (
-        f"{at(1)} is a member of cluster {HERE}, which has 4: this process was evicted and joins that by "
-        "itself; where it has no quorum either, force a new cluster there"
-    )
-
-
-def test_an_evicted_process_votes_in_the_cluster_that_it_founds() -> None:
-    me = Member(at(0), OTHER)
-    new = ForceAlone(FIVE, [], LAN, 0.0).outcome(replace(me, votes=False), ELSEWHERE)
-    assert (new.cluster_id, new.version, new.members, new.k) == (ELSEWHERE, 8, (me,), LAN.k)

@@ -8,10 +8,13 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Member, NodeId
+from rapid.protocol.acceptance import VERSIONS_AHEAD
 from rapid.protocol.force.force_alone import ATTEMPTS, ForceAlone
-from rapid.protocol.force.force_new_cluster import ForceNewCluster
+from rapid.protocol.force.force_new_cluster import ForceNewCluster, contradiction
+from rapid.protocol.messages import NewClusterForced
 from rapid.settings import Settings
 from tests.protocol.harness import at
+from tests.protocol.situations import ELSEWHERE
 
 LAN = Settings.lan()
 
@@ -154,3 +157,41 @@ def test_an_evicted_process_does_not_go_on_alone_beside_a_cluster() -> None:
         f"{at(2)} is a member of cluster {ClusterId(b'c' * 16)}, which has 3: this process was evicted and "
         "joins that by itself; where it has no quorum either, force a new cluster there"
     )
+
+
+@pytest.mark.parametrize(
+    ("replaced_at", "version", "founder", "problem"),
+    [
+        (7, 8, (1, 1), None),
+        (7, 8, (1, 9), "new_cluster_with_strangers"),
+        (7, 8, (9, 9), "new_cluster_with_strangers"),
+        (7, 9, (9, 9), None),  # it has joined the new cluster
+        (8, 9, (9, 9), None),  # it has joined the old one
+        (7, 7 + VERSIONS_AHEAD, (1, 1), None),
+        (7, 8 + VERSIONS_AHEAD, (1, 1), "implausible_version"),
+    ],
+)
+def test_the_first_view_of_a_forced_cluster_has_only_members_of_the_view_that_it_replaces(
+    replaced_at: int, version: int, founder: tuple[int, int], problem: str | None
+) -> None:
+    (_, mine), (address, process) = asked(), founder
+    theirs = Configuration.of(ELSEWHERE, version, [Member(at(address), NodeId(process.to_bytes(16)))], 10)
+    assert contradiction(NewClusterForced(at(1), mine.cluster_id, replaced_at, theirs), mine) == problem
+
+
+def test_a_repeated_question_has_its_whole_time_and_ends_on_time_when_a_quorum_answers() -> None:
+    first, mine = asked()
+    question, end = first.again(mine, 100.0), 100.0 + 2 * LAN.probe_timeout
+    assert question is not None
+    answer(question, 1)
+    answer(question, 2)
+    assert not question.over(0.0, end - 0.01)
+    question.ask(end - 0.01)
+    assert question.due == end
+
+
+def test_a_member_that_was_ahead_and_has_moved_to_another_cluster_is_no_obstacle() -> None:
+    question, _ = asked()
+    answer(question, 1, version=8)
+    answer(question, 1, cluster=b"x")
+    assert question.refusal() is None

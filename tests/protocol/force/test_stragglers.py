@@ -5,6 +5,8 @@ from __future__ import annotations
 from math import inf
 from random import Random
 
+import pytest
+
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.force.stragglers import DAY, ROUNDS, Notices, Stragglers
 from rapid.settings import Settings
@@ -111,3 +113,22 @@ def test_a_cluster_that_this_process_has_left_is_not_forced_again() -> None:
     left.begin(at(0), old, old, 0.0, urgent=True)
     left.close()
     assert left.take_failed() is None
+
+
+def test_members_of_the_new_cluster_are_probed_twenty_times_twice_in_a_probe_timeout() -> None:
+    left = Stragglers(LAN, Random(1))
+    left.begin(at(0), asked(1)[1], asked(2)[1], 0.0, urgent=True)
+    for turn in range(1, 21):
+        assert left.due == pytest.approx(turn * LAN.probe_timeout / 2)
+        assert left.wake(2, left.due) == [at(1)]
+    assert left.due == inf
+
+
+def test_stragglers_of_an_earlier_cluster_are_remembered_until_they_are_in_this_one() -> None:
+    left = Stragglers(LAN, Random(1))
+    for size in (2, 1):
+        left.begin(at(0), asked(size)[1], asked(1)[1], 0.0, urgent=False)
+    left.give_up(at(1))
+    assert at(1) in left
+    left.heard(at(1))
+    assert at(1) not in left

@@ -12,7 +12,7 @@ from rapid.protocol.context import Context
 from rapid.protocol.force.stragglers import INTRODUCTIONS
 from rapid.protocol.force.succession import Succession, Verdict
 from rapid.protocol.messages import NewClusterForced, Snapshot
-from rapid.protocol.outputs import Output, Reply, Send
+from rapid.protocol.outputs import Notify, Output, Rejected, Reply, Send
 from rapid.settings import Settings
 from tests.protocol.fakes import named
 from tests.protocol.harness import at
@@ -179,3 +179,44 @@ def test_after_a_merge_only_members_of_a_related_cluster_are_looked_for(
     member.succession.on_merged(member.view, Snapshot(at(1), theirs, predecessors), 5.0)
     assert member.context.lineage.ids == predecessors
     assert (at(3) in member.succession.stragglers) is related
+
+
+@pytest.mark.parametrize("merges", [True, False])
+def test_a_member_that_has_followed_passes_the_notice_on_without_hurry(merges: bool) -> None:
+    successor, new = Successor(), configuration(3, b"c")
+    succession = successor.succession
+    if merges:
+        succession.on_merged(successor.view, Snapshot(at(1), new, (B,)), 1.0)
+    else:
+        assert successor.hears(C, B, members=5) is Verdict.INSTALL
+    successor.context.install(new)
+    succession.announce_to(at(4), B, 1.0)
+    assert successor.notices() == [(at(4), NewClusterForced(at(0), B, 0 if merges else 1, new))]
+    assert at(0) not in succession.stragglers
+    assert succession.stragglers.due >= 1.0 + LAN.seed_probe_interval / 2
+    assert succession.probe_stragglers(succession.stragglers.due) is None
+    assert len(successor.drain()) == 1
+
+
+def test_a_joiner_of_a_forced_cluster_does_not_claim_to_know_the_replaced_version() -> None:
+    successor = Successor(B, (A,))
+    successor.succession.announce_to(at(4), A, 1.0)
+    assert successor.notices() == [(at(4), NewClusterForced(at(0), A, 0, successor.view))]
+
+
+@pytest.mark.parametrize("merges", [True, False])
+def test_the_cluster_of_the_operator_who_has_lost_counts_as_replaced(merges: bool) -> None:
+    successor = Successor(C, (A,))
+    if merges:
+        successor.succession.on_merged(successor.view, Snapshot(at(1), configuration(3, b"b"), (A,)), 1.0)
+    else:
+        successor.hears(B, A, members=5)
+    assert successor.context.lineage.replaced(C)
+
+
+def test_a_rejected_notice_is_logged_with_its_sender() -> None:
+    successor = Successor()
+    successor.hears(C, D)
+    successor.hears(C, B, version=1)
+    reasons = ("unrelated_new_cluster", "new_cluster_goes_back")
+    assert successor.drain() == [Notify(Rejected(reason, at(1))) for reason in reasons]

@@ -1,0 +1,22 @@
+"""The states of a process outside a cluster."""
+
+from __future__ import annotations
+
+from rapid.protocol.join.join_timer import JoinTimer
+from rapid.protocol.join.rejoin_check import RejoinCheck
+from rapid.protocol.outputs import Send
+from rapid.protocol.states import Rejoining
+from tests.protocol.harness import at
+from tests.protocol.process import LAN
+from tests.protocol.test_context import context_of
+
+
+def test_an_evicted_process_checks_its_link_to_a_former_member_that_probes_it_and_remembers_that() -> None:
+    context = context_of()
+    check = RejoinCheck(context, (), 0.0, 0.5)
+    state = Rejoining(check, (at(1),), JoinTimer(LAN, 0.0, rejoining=True))
+    state.probed(at(9))
+    state.probed(at(9))
+    check.wake(state.due)
+    assert [output.to for output in context.outbox.drain() if isinstance(output, Send)] == [at(9)]
+    assert state.last_members == (at(1), at(9))
