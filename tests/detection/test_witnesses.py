@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from rapid.detection.alert import Alert, Status
+from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.cut_detector import REVISIONS_LIMIT, WITNESSES, CutDetector
 from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay import memory_size
@@ -279,3 +279,19 @@ def test_nothing_stays_inferred_from_a_report_that_was_withdrawn() -> None:
     detector.add(Alert(None, gone, Status.WITHDRAWN, reported, revision=1))
     detector.propose()
     assert detector.rings_reported((waits.endpoint, waits.node_id)) == 0b1110
+
+
+def test_a_new_report_is_passed_on_as_it_came() -> None:
+    view, subject = configuration(5), member(1)
+    report = Alert(view.observers(subject.endpoint)[0], subject, Status.DOWN, 1, AlertReason.SILENT, 2)
+    assert CutDetector(view, h=9, l=3).add(report) == report
+
+
+@pytest.mark.parametrize(("spare", "crowded"), [(-2, True), (-1, False)])
+def test_joiners_that_are_hardly_reported_crowd_a_detector_beyond_half_of_its_room(
+    spare: int, crowded: bool
+) -> None:
+    joiner = member(99)
+    detector = CutDetector(configuration(5), h=9, l=3, room=2 * memory_size.of_joiner(joiner) + spare)
+    detector.add(Alert(None, joiner, Status.UP, 1))
+    assert detector.is_crowded is crowded

@@ -16,7 +16,8 @@ from rapid.protocol.messages import GossipBatch, Message
 from rapid.protocol.node import Node
 from rapid.settings import Settings
 from tests.protocol.fakes import epoch_of
-from tests.protocol.harness import Net, agree
+from tests.protocol.harness import Net, agree, at
+from tests.protocol.process import state_of
 
 SETTINGS = Settings(k=3, h=3, l=1, full_mesh_limit=1)
 
@@ -197,3 +198,11 @@ def test_a_busy_member_draws_less_often_and_yet_several_times_in_one_quorum_time
     assert drawer.sync.due == 7.0
     drawer.sync.draw((), 7.0, lag=10.0)
     assert drawer.sync.due == 7.0 + SETTINGS.quorum_timeout / 3
+
+
+@pytest.mark.parametrize(("size", "lost", "majority"), [(5, 2, True), (5, 3, False), (4, 2, False)])
+def test_the_other_voters_are_a_majority_while_fewer_than_half_are_lost(
+    size: int, lost: int, majority: bool
+) -> None:
+    sync = RandomSync(state_of(size).configuration, at(0), SETTINGS, Random(1))
+    assert sync.is_majority_without([at(99), *map(at, range(1, 1 + lost))]) is majority
