@@ -13,6 +13,7 @@ import pytest
 
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.protocol.cluster_discovery import SETTLING_TIME
 from rapid.protocol.messages import GossipBatch, Leaving, NewClusterForced
 from rapid.settings import Settings
 from rapid.simulation import ANY, InvariantViolation, Link, World, state_size
@@ -28,6 +29,9 @@ from tests.protocol.join import test_join_attempt
 
 from . import mutants, voting_mutants
 from .mutants import Mutant
+
+FOLLOWS_A_SEED = 2 * SETTLING_TIME * Settings.lan().seed_probe_interval
+"""For so long a new member moves to the cluster of its seed by itself, which would hide some bugs."""
 
 BUDGET = 40
 """Random worlds in which a planted bug must show."""
@@ -201,6 +205,7 @@ def the_rest_goes_on_under_loss() -> None:
 
 def the_other_half_is_told() -> None:
     world = stable_cluster(6, 1)
+    world.run(FOLLOWS_A_SEED)
     world.partition([[f"m{number}:7400" for number in numbers] for numbers in ((0, 1, 2), (3, 4, 5))])
     world.run(15.0)
     world.force_new_cluster("m0:7400")
@@ -213,7 +218,7 @@ def a_member_of_the_other_half_forces_too() -> None:
     """The links are whole again, and those that answer it do so from another cluster."""
     net = Net()
     nodes = net.form(4)
-    net.run(30.0)  # a member that has just joined would move to the other cluster
+    net.run(FOLLOWS_A_SEED)
     old = view(nodes[2])
     for node in nodes[:2]:
         net.blocked |= {(node.member.endpoint, other.member.endpoint) for other in nodes[2:]}
