@@ -78,7 +78,7 @@ async def test_what_is_told_of_another_cluster(
     guide: dict[str, Any], capsys: pytest.CaptureFixture[str]
 ) -> None:
     curious = Settings.local(seed_probe_interval=0.05)
-    seeds = [f"127.0.0.1:{free_port()}"]
+    seeds: list[str] = []
 
     async def provide() -> list[str]:
         return seeds
@@ -88,7 +88,11 @@ async def test_what_is_told_of_another_cluster(
         other = await member(stack, V4, settings=curious)
         await member(stack, V4, [other.endpoint], settings=curious)
         there = other.view.cluster_id
-        one = await member(stack, seeds[0], provide, settings=curious)
+        one = rapid.Cluster(V4, seeds=provide, settings=curious)
+        stack.push_async_callback(one.close)
+        await one.bind()
+        seeds.append(str(one.endpoint))
+        await one.start()
         alone = one.view.cluster_id
         watching = asyncio.create_task(guide["watch"](one))
         seeds.append(str(other.endpoint))
