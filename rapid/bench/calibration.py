@@ -63,11 +63,14 @@ class Measured:
 def measured(runs: Iterable[Run]) -> list[Measured]:
     """Combine the successful runs of this library by size. Raises :class:`RapidError` when there are none.
 
-    Where runs of one size had different options, those with the options of the last crash count.
+    Where runs of one size had different options, those with the options of the last crash count. The runs of
+    the agent count if there are any, and otherwise those of the plain program.
     """
+    runs = list(runs)
+    system = "rapid" if any(run.system == "rapid" for run in runs) else "rapid-embedded"
     by_size: dict[int, list[Run]] = {}
     for run in runs:
-        if run.system == "rapid" and run.outcome == OK and run.experiment in (BOOTSTRAP, CRASH):
+        if run.system == system and run.outcome == OK and run.experiment in (BOOTSTRAP, CRASH):
             by_size.setdefault(run.nodes, []).append(run)
     if not by_size:
         raise RapidError(

@@ -60,13 +60,18 @@ async def freeze(trial: Trial, options: Options) -> None:
 async def _lose(trial: Trial, options: Options, how: Callable[[Sequence[AgentProcess]], None]) -> None:
     await trial.form()
     await trial.wait(options["settle"], "settling")
-    victims = trial.random.sample(trial.joiners, share(trial.nodes, options["fraction"]))
+    victims = trial.random.sample(_choose_candidates(trial), share(trial.nodes, options["fraction"]))
     trial.measure("killed")
     how(victims)
     await trial.agree(trial.nodes - len(victims))
     trial.measure("agreed")
     await trial.wait(options["settle"], "settling")
     trial.measure("settled")
+
+
+def _choose_candidates(trial: Trial) -> list[AgentProcess]:
+    """Return the members that may fail. Of few voters, at most a minority may, so that a quorum remains."""
+    return trial.members[min(trial.peer.voters, trial.nodes) // 2 + 1 :]
 
 
 async def idle(trial: Trial, options: Options) -> None:

@@ -36,6 +36,7 @@ class Peer:
         graceful: The signal that makes a member leave.
         gives_up: Whether a join times out, so that the agent needs ``--join-timeout``.
         lists_members: Whether the agent prints member lists, and accepts ``--no-members``.
+        voters: The number of members that vote, which are the first to start. 0 means all.
     """
 
     name: str
@@ -47,6 +48,7 @@ class Peer:
     graceful: signal.Signals = signal.SIGTERM
     gives_up: bool = False
     lists_members: bool = True
+    voters: int = 0
 
     def build_command(self, into: Path = BUILT) -> list[str]:
         """Return the command that builds the peer. Repeating a build is cheap."""
@@ -62,6 +64,10 @@ class Peer:
         program = _python(*self.module) if self.module else [str(built / self.folder / "agent")]
         seed_options = [part for seed in seeds for part in ("--seed", seed)]
         return [*program, "--listen", listen, *seed_options, *self.options, *options]
+
+    def role_options(self, index: int) -> list[str]:
+        """Return the options of the member at this place in the order of starts."""
+        return ["--no-vote"] if 0 < self.voters <= index else []
 
     def server_command(self, listen: str, data: Path, *options: str, built: Path = BUILT) -> list[str]:
         """Return the command that starts the server, with ``data`` as its data directory."""
@@ -79,6 +85,7 @@ PEERS = (
     Peer("kinship-raised", "0.4.0", "kinship", options=("--raise-stream-limit",)),
     Peer("zookeeper", "3.8.0", "zookeeper", needs_server=True),
     Peer("pekko", "1.7.0", "pekko"),
+    Peer("rapid-voters", __version__, module=("rapid.bench.embedded.agent",), gives_up=True, voters=5),
 )
 
 

@@ -184,6 +184,8 @@ class Trial:
         if self.peer.gives_up:
             # the others try to join for ever
             options += ["--join-timeout", f"{self.limit:g}"]
+        started = list(dict.fromkeys(str(each.agent) for each in self._participants if each.role != SERVER))
+        options += self.peer.role_options(started.index(address) if address in started else len(started))
         command = self.peer.command(address, [self._seed], *options)
         return await self._launch(address, role, command, self._hosts.get(address))
 

@@ -110,9 +110,9 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
     add(
         "--peers",
         type=_peers,
-        default=[named("rapid")],
+        default=[named("rapid-embedded")],
         metavar="NAME,...",
-        help=f"all, or some of {', '.join(peer.name for peer in PEERS)} (rapid)",
+        help=f"all, or some of {', '.join(peer.name for peer in PEERS)} (rapid-embedded)",
     )
     add(
         "--simulated",

@@ -257,3 +257,9 @@ def _found(tool: str) -> Path:
         if (path := Path(folder) / tool).exists():
             return path
     raise AssertionError(f"there is no {tool} here")
+
+
+def test_only_the_first_five_members_of_rapid_voters_vote() -> None:
+    options = [named("rapid-voters").role_options(index) for index in range(7)]
+    assert options == [[]] * 5 + [["--no-vote"]] * 2
+    assert named("rapid-embedded").role_options(100) == []

@@ -26,8 +26,8 @@ def main() -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     settings = rapid.Settings.lan(join_timeout=options.join_timeout)
-    # the only change to the program: like every peer, it tries to join for as long as the harness waits
-    vars(rapid)["Cluster"] = partial(rapid.Cluster, settings=settings)
+    # the only changes to the program: it may have no vote, and it tries to join while the harness waits
+    vars(rapid)["Cluster"] = partial(rapid.Cluster, settings=settings, votes=not options.no_vote)
     print_view = partial(_print_view, with_members=not options.no_members)
     try:
         # the program binds its port later, so binding counts as join time
@@ -46,6 +46,7 @@ def _parse_options() -> argparse.Namespace:
     parser.add_argument("--listen", required=True, metavar="HOST:PORT")
     parser.add_argument("--seed", action="append", default=[], metavar="HOST:PORT")
     parser.add_argument("--join-timeout", type=float, default=30.0, metavar="SECONDS")
+    parser.add_argument("--no-vote", action="store_true", help="take no part in the agreement on views")
     parser.add_argument("--no-members", action="store_true", help="print only the sizes of the views")
     parser.add_argument("--wait", action="store_true", help="join at a line on standard input")
     parser.add_argument("--exit-with-stdin", action="store_true", help="exit when standard input ends")
