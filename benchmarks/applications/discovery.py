@@ -23,10 +23,10 @@ from examples.service_discovery.nginx import NoNginx
 from examples.service_discovery.nginx import command as nginx_command
 from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.bench.addresses import free_addresses
+from rapid.bench.deployment import AT_ONCE
 from rapid.bench.origin import origin
 from rapid.bench.peers import Peer, build, named
 from rapid.bench.progress import Progress
-from rapid.bench.trial import AT_ONCE
 
 LIMIT = 120.0
 """The timeout of each step, in seconds."""

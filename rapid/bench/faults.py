@@ -1,7 +1,6 @@
 """Experiments with a network fault at one member, to see which members are removed because of it.
 
-Every process has a network of its own here (:mod:`rapid.bench.network`), so that only its packets are lost,
-and no sender is notified.
+Only that member's packets are lost, and no sender is notified.
 """
 
 from __future__ import annotations
@@ -20,8 +19,8 @@ def loss(direction: Direction) -> Callable[[Trial, Mapping[str, float]], Awaitab
 
     async def run(trial: Trial, options: Mapping[str, float]) -> None:
         await _form(trial, options)
-        host = trial.strike()
-        trial.network.drop(direction(host, percent=PERCENT))
+        trial.strike()
+        trial.drop(direction, PERCENT)
         await trial.wait(options["fault"], f"{PERCENT} % loss")
         await _heal(trial, options)
 
@@ -33,13 +32,13 @@ def flipflop(direction: Direction) -> Callable[[Trial, Mapping[str, float]], Awa
 
     async def run(trial: Trial, options: Mapping[str, float]) -> None:
         await _form(trial, options)
-        host = trial.strike()
+        trial.strike()
         left, is_broken = options["fault"], True
         while left > 0:
             if is_broken:
-                trial.network.drop(direction(host))
+                trial.drop(direction)
             else:
-                trial.network.heal()
+                trial.heal()
             span = min(options["period"], left)
             await trial.wait(span, "no packet passes" if is_broken else "all packets pass")
             left -= span
@@ -50,12 +49,12 @@ def flipflop(direction: Direction) -> Callable[[Trial, Mapping[str, float]], Awa
 
 
 async def _form(trial: Trial, options: Mapping[str, float]) -> None:
-    await trial.form()
+    await trial.form(with_faulty=True)
     await trial.wait(options["settle"], "settling")
 
 
 async def _heal(trial: Trial, options: Mapping[str, float]) -> None:
     trial.measure("healed")
-    trial.network.heal()
+    trial.heal()
     await trial.wait(options["settle"], "settling")
     trial.measure("settled")

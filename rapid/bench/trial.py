@@ -8,27 +8,22 @@ import signal
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 
-from rapid.agent.fleet import AgentProcess, Fleet
+from rapid.agent.fleet import KILL, AgentProcess
 from rapid.agent.reports import Report
-from rapid.bench.addresses import free_addresses
-from rapid.bench.meter import Moment, measure
-from rapid.bench.network import Host, Network
+from rapid.bench.deployment import Deployment
+from rapid.bench.meter import Moment
+from rapid.bench.network import Direction
 from rapid.bench.peers import Peer
 from rapid.bench.progress import Progress
 from rapid.bench.store import Process
 
-AT_ONCE = 8
-"""The number of processes that start concurrently. More would only queue for the processors."""
 _PROGRESS_INTERVAL = 0.25
 """Seconds between progress updates."""
 
 FOUNDER, JOINER, RESTARTED, SERVER = "founder", "joiner", "restarted", "server"
 FAULTY = "faulty"
 """The role of the joiner that suffers a network fault."""
-_PORT = 7400
-"""The port of every process when each has its own host."""
 
 
 @dataclass(slots=True)
@@ -57,38 +52,22 @@ def removals(views: Iterable[Report]) -> Iterator[tuple[float, str]]:
 class Trial:
     """One cluster of a peer, and the steps of experiments. Each step raises Overdue after ``limit`` seconds.
 
-    With a ``network``, each process has its own host. Otherwise all use loopback.
+    The ``deployment`` decides where the processes run.
     """
 
     def __init__(
-        self,
-        fleet: Fleet,
-        peer: Peer,
-        nodes: int,
-        limit: float,
-        seed: int,
-        data: Path,
-        progress: Progress,
-        network: Network | None = None,
+        self, deployment: Deployment, peer: Peer, nodes: int, limit: float, seed: int, progress: Progress
     ) -> None:
         self.peer = peer
         self.nodes = nodes
         self.limit = limit
         self.random = random.Random(seed)
         self.moments: list[Moment] = []
-        self._fleet = fleet
-        self._data = data
+        self._deployment = deployment
         self._progress = progress
-        self._network = network
-        self._hosts = {f"{host.address}:{_PORT}": host for host in network.hosts} if network else {}
         self._participants: list[Participant] = []
         self._seed = ""
-
-    @property
-    def network(self) -> Network:
-        """The network between the hosts, for experiments that declare that they need one."""
-        assert self._network is not None, "the experiment declares that it needs one"
-        return self._network
+        self._faulty: str | None = None
 
     @property
     def members(self) -> list[AgentProcess]:
@@ -121,22 +100,22 @@ class Trial:
 
     def measure(self, name: str, *, memory: bool = False) -> Moment:
         """Measure everything now, and store it as the moment ``name``."""
-        groups = [
-            participant.agent.process.pid for participant in self._participants if participant.killed is None
-        ]
-        moment = measure(name, groups, memory=memory)
-        if self._network is not None:
-            # the members' traffic does not cross this loopback device
-            moment = replace(moment, traffic=None)
+        running = [participant.agent for participant in self._participants if participant.killed is None]
+        moment = self._deployment.measure(name, running, memory=memory)
         self.moments.append(moment)
         return moment
 
-    async def form(self) -> None:
-        """Start all members, then let them join at once. Records the moments ``released`` and ``formed``."""
+    async def form(self, *, with_faulty: bool = False) -> None:
+        """Start all members, then let them join at once. Records the moments ``released`` and ``formed``.
+
+        ``with_faulty`` chooses the joiner that :meth:`strike` will make faulty.
+        """
         addresses = await self._prepare_addresses()
+        if with_faulty:
+            self._faulty = self.random.choice(addresses[1:])
         for address in addresses:
             starting = [agent for agent in self.members if not agent.is_ready]
-            while len(starting) >= AT_ONCE:
+            while len(starting) >= self._deployment.at_once:
                 await self.until(lambda agent: agent.is_ready, starting[:1], "not ready")
                 starting = [agent for agent in starting if not agent.is_ready]
             await self.start(address, JOINER if self.members else FOUNDER)
@@ -146,8 +125,7 @@ class Trial:
         founder.release()
         await self.until(lambda agent: agent.size == 1, [founder], "no view of itself")
         self.measure("released")
-        for agent in joiners:
-            agent.release()
+        self._postpone_moment(self._deployment.release(joiners))
         await self.agree(self.nodes)
         self.measure("formed")
 
@@ -166,19 +144,19 @@ class Trial:
 
     async def _prepare_addresses(self) -> list[str]:
         """Return the members' addresses, the founder's first. Start the server, if any, as the seed."""
-        addresses = list(self._hosts) or free_addresses(self.nodes + self.peer.needs_server)
+        addresses = self._deployment.allocate(self.nodes + self.peer.needs_server)
         self._seed = addresses[0]
         if self.peer.needs_server:
             del addresses[0]
-            command = self.peer.server_command(self._seed, self._data, "--exit-with-stdin")
-            server = await self._launch("server", SERVER, command, self._hosts.get(self._seed))
+            command = self.peer.server_command(self._seed, self._deployment.data, "--exit-with-stdin")
+            server = await self._launch("server", SERVER, command, self._seed)
             await self.until(lambda agent: agent.is_ready, [server], "not ready")
         return addresses
 
     async def start(self, address: str, role: str, *, wait: bool = True) -> AgentProcess:
         """Start a member. With ``wait`` it joins only when it is released."""
         options = ["--wait", "--exit-with-stdin"] if wait else ["--exit-with-stdin"]
-        if self._network is None and self.peer.lists_members:
+        if self._faulty is None and self.peer.lists_members:
             # the lists of members are worth their cost only where the wrong member may be removed
             options.append("--no-members")
         if self.peer.gives_up:
@@ -187,34 +165,37 @@ class Trial:
         started = list(dict.fromkeys(str(each.agent) for each in self._participants if each.role != SERVER))
         options += self.peer.role_options(started.index(address) if address in started else len(started))
         command = self.peer.command(address, [self._seed], *options)
-        return await self._launch(address, role, command, self._hosts.get(address))
+        return await self._launch(address, role, command, address)
 
-    def strike(self) -> Host:
-        """Choose the faulty joiner and return its host. Records the moment ``struck``."""
-        victim = self.random.choice(
-            [participant for participant in self._participants if participant.role == JOINER]
-        )
+    def strike(self) -> None:
+        """Mark the chosen joiner as faulty. Records the moment ``struck``."""
+        (victim,) = (each for each in self._participants if str(each.agent) == self._faulty)
         victim.role = FAULTY
         # a library may end the process that it finds cut off
         victim.agent.may_end = True
         self.measure("struck")
-        return self._hosts[str(victim.agent)]
+
+    def drop(self, direction: Direction, percent: int = 100) -> None:
+        """Drop this percentage of the faulty member's packets in one direction."""
+        assert self._faulty is not None, "the cluster was formed with a faulty member"
+        self._deployment.drop(self._faulty, direction, percent)
+
+    def heal(self) -> None:
+        """Drop no more packets."""
+        assert self._faulty is not None, "the cluster was formed with a faulty member"
+        self._deployment.heal(self._faulty)
 
     def kill(self, agents: Sequence[AgentProcess]) -> None:
-        """Send SIGKILL to these members."""
-        self._mark_ended(agents)
-        for agent in agents:
-            agent.kill()
+        """Send SIGKILL to these members, at the last recorded moment."""
+        self._end_together(agents, KILL)
 
     def freeze(self, agents: Sequence[AgentProcess]) -> None:
-        """Send SIGSTOP to these members. They stop answering, but their connections are not refused."""
-        self._mark_ended(agents)
-        for agent in agents:
-            agent.send(signal.SIGSTOP)
+        """Like :meth:`kill`, with SIGSTOP. The members stop answering, but connections are not refused."""
+        self._end_together(agents, signal.SIGSTOP)
 
     async def stop(self, agent: AgentProcess) -> None:
         """Make a member leave as its library does it, and wait until its process has ended."""
-        self._mark_ended([agent])
+        self._mark_ended([agent], time.time())
         agent.send(self.peer.graceful)
         await self.until(lambda agent: agent.ended, [agent], "not ended")
 
@@ -228,7 +209,7 @@ class Trial:
         """Wait until the condition holds for each of these members."""
         showing = asyncio.create_task(self._show_progress(condition, agents, missing))
         try:
-            await self._fleet.until_each(condition, agents, self.limit, missing)
+            await self._deployment.fleet.until_each(condition, agents, self.limit, missing)
         finally:
             showing.cancel()
 
@@ -239,17 +220,27 @@ class Trial:
             self._progress.step(why, seconds - left, seconds)
             await asyncio.sleep(min(_PROGRESS_INTERVAL, left))
 
-    async def _launch(self, name: str, role: str, command: Sequence[str], host: Host | None) -> AgentProcess:
+    async def _launch(self, name: str, role: str, command: Sequence[str], address: str) -> AgentProcess:
         started = time.time()
-        agent = await self._fleet.launch(host.command(*command) if host else command, name)
+        agent = await self._deployment.launch(command, name, address, faulty=address == self._faulty)
         self._participants.append(Participant(agent, role, started))
         return agent
 
-    def _mark_ended(self, agents: Sequence[AgentProcess]) -> None:
+    def _end_together(self, agents: Sequence[AgentProcess], number: signal.Signals) -> None:
         now = time.time()
+        at = self._deployment.send(agents, number)
+        self._mark_ended(agents, at or now)
+        self._postpone_moment(at)
+
+    def _postpone_moment(self, at: float | None) -> None:
+        """Move the last moment to the time of its action, which several hosts must agree on in advance."""
+        if at is not None:
+            self.moments[-1] = replace(self.moments[-1], at=at)
+
+    def _mark_ended(self, agents: Sequence[AgentProcess], at: float) -> None:
         for participant in self._participants:
             if participant.agent in agents:
-                participant.killed = now
+                participant.killed = at
 
     async def _show_progress(
         self, condition: Callable[[AgentProcess], bool], agents: Sequence[AgentProcess], missing: str

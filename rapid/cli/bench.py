@@ -13,12 +13,12 @@ from rapid.agent.table import table
 from rapid.bench import calibration, comparison, matrix
 from rapid.bench import report as reports
 from rapid.bench.experiments import COLD, EXPERIMENTS, GROUPS
-from rapid.bench.namespaces import SHARED, leave_network
-from rapid.bench.origin import origin
-from rapid.bench.peers import PEERS, Peer, build, named
-from rapid.bench.progress import Progress, followed
+from rapid.bench.peers import PEERS, Peer, named
+from rapid.bench.progress import followed
+from rapid.bench.runner import run_plans
 from rapid.bench.runs import Run, load
 from rapid.bench.store import FAILED, MISSING, Store
+from rapid.bench.testbed import open_testbed
 from rapid.errors import RapidError
 from rapid.simulation import Processors
 
@@ -123,6 +123,11 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
     )
     add("--db", type=Path, default=FILE, metavar="FILE", help="the file to add the results to (%(default)s)")
     add(
+        "--resume",
+        action="store_true",
+        help="skip the runs that the file already has as ok or failed, from the same commit and machines",
+    )
+    add(
         "--limit",
         type=float,
         default=120.0,
@@ -187,21 +192,11 @@ def _run(args: argparse.Namespace) -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         # handled like Ctrl-C, after which the current run is stored
         signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
-    with Store(args.db) as store:
-        with Progress(len(asked.peers)) as progress:
-            missing = build(asked.peers, progress)
-        # only builds need the internet; no thread may run yet, not even that of a progress bar
-        network = leave_network()
-        if network == SHARED:
-            print(
-                "rapid bench: bytes and packets include those of other programs on lo, since this user may"
-                " not create a network namespace; root may",
-                file=sys.stderr,
-            )
-        with Progress(sum(1 for _ in asked.plans())) as progress:
-            outcomes = matrix.run_all(asked, store, store.session(origin(network)), missing, progress)
+    with Store(args.db) as store, open_testbed(asked.peers) as testbed:
+        session = store.session(testbed.origin)
+        outcomes = run_plans(asked.plans(), asked.limit, testbed, store, session, resume=args.resume)
     print(", ".join(f"{count} {outcome}" for outcome, count in outcomes.items()), f"in {args.db}")
-    for name, problem in missing.items():
+    for name, problem in testbed.missing.items():
         print(f"{MISSING}: {name}: {problem}", file=sys.stderr)
     return 1 if FAILED in outcomes else 0
 

@@ -11,14 +11,14 @@ from unittest.mock import Mock
 import pytest
 
 from rapid.agent.fleet import AgentProcess
-from rapid.bench import matrix
+from rapid.bench import testbed
 from rapid.bench.experiments import EXPERIMENTS, GROUPS
 from rapid.bench.matrix import Matrix
 from rapid.bench.network import obstacle
 from rapid.bench.peers import named
-from rapid.bench.progress import Progress
 from rapid.bench.report import write
 from rapid.bench.results import FAULTS, fault, fault_times
+from rapid.bench.runner import run_plans
 from rapid.bench.runs import load
 from rapid.bench.store import MISSING, OK, SCHEMA, Plan, Process, Store
 from rapid.bench.trial import removals
@@ -136,10 +136,11 @@ class TestWithoutRights:
     def test_a_run_without_networks_is_reported_as_missing_with_the_reason(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
     ) -> None:
-        monkeypatch.setattr(matrix, "obstacle", lambda: "only root may make network namespaces")
+        monkeypatch.setattr(testbed, "obstacle", lambda: "only root may make network namespaces")
         asked = Matrix(["loss-out"], [named("rapid")], [5], [], 1, {"settle": 0.0, "fault": 1.0}, 10.0)
-        with Store(tmp_path / "db") as store, Progress(1) as progress:
-            outcomes = matrix.run_all(asked, store, store.session(ORIGIN), {}, progress)
+        with Store(tmp_path / "db") as store:
+            local = testbed.LocalTestbed(ORIGIN, {})
+            outcomes = run_plans(asked.plans(), asked.limit, local, store, store.session(ORIGIN))
         assert outcomes == {MISSING: 1}
         assert only(tmp_path / "db").problem == "no network to break: only root may make network namespaces"
         assert "loss-out of 5 rapid, run 1: missing: no network to break" in capsys.readouterr().out

@@ -1,0 +1,113 @@
+"""The interface between a trial and the machines of its processes, and its implementation for one machine."""
+
+from __future__ import annotations
+
+import signal
+import sys
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Protocol
+
+from rapid.agent.fleet import AgentProcess, Fleet
+from rapid.bench.addresses import free_addresses
+from rapid.bench.meter import Moment, measure
+from rapid.bench.network import Direction, Network
+
+AT_ONCE = 8
+"""The number of processes that start concurrently on a machine. More would only queue for the processors."""
+_PORT = 7400
+"""The port of every process when each has its own network namespace."""
+
+
+class Deployment(Protocol):
+    """The processes of one run. All times, including those in reports, are on this process's clock."""
+
+    fleet: Fleet
+    data: Path
+    """The data directory of a server."""
+    at_once: int
+    """The number of processes that may start concurrently."""
+
+    def allocate(self, count: int) -> list[str]:
+        """Return addresses for this many processes. The address determines where a process runs."""
+
+    async def launch(self, command: Sequence[str], name: str, address: str, *, faulty: bool) -> AgentProcess:
+        """Start a process where ``address`` is. Only a ``faulty`` process can lose packets later."""
+
+    def release(self, agents: Sequence[AgentProcess]) -> float | None:
+        """Let the waiting processes join together. Return the time of the release, or None for now."""
+
+    def send(self, agents: Sequence[AgentProcess], number: signal.Signals) -> float | None:
+        """Send a signal to the processes together. Return the time of the signal, or None for now."""
+
+    def measure(self, name: str, agents: Sequence[AgentProcess], *, memory: bool) -> Moment:
+        """Measure these processes and their machines. Usage is keyed by ``agent.process.pid``."""
+
+    def drop(self, address: str, direction: Direction, percent: int) -> None:
+        """Drop this percentage of the faulty process's packets in one direction, unknown to the senders."""
+
+    def heal(self, address: str) -> None:
+        """Drop no more packets of the faulty process."""
+
+    def host_of(self, agent: AgentProcess) -> str | None:
+        """Return the inventory name of a process's host, or None without an inventory."""
+
+
+class LocalDeployment:
+    """Processes on this machine: on loopback, or with a ``network`` each in its own namespace.
+
+    ``source`` is a directory with another version of the package, which the members then run.
+    """
+
+    at_once = AT_ONCE
+
+    def __init__(self, fleet: Fleet, data: Path, network: Network | None, source: Path | None) -> None:
+        self.fleet = fleet
+        self.data = data
+        self._network = network
+        self._source = source
+        self._hosts = {f"{host.address}:{_PORT}": host for host in network.hosts} if network else {}
+
+    def allocate(self, count: int) -> list[str]:
+        return list(self._hosts) or free_addresses(count)
+
+    async def launch(self, command: Sequence[str], name: str, address: str, *, faulty: bool) -> AgentProcess:
+        if self._source is not None:
+            command = with_python(command, sys.executable, str(self._source))
+        host = self._hosts.get(address)
+        return await self.fleet.launch(host.command(*command) if host else command, name)
+
+    def release(self, agents: Sequence[AgentProcess]) -> None:
+        for agent in agents:
+            agent.release()
+
+    def send(self, agents: Sequence[AgentProcess], number: signal.Signals) -> None:
+        for agent in agents:
+            agent.send(number)
+
+    def measure(self, name: str, agents: Sequence[AgentProcess], *, memory: bool) -> Moment:
+        moment = measure(name, [agent.process.pid for agent in agents], memory=memory)
+        # in their own namespaces, the members' traffic does not cross this loopback device
+        return moment if self._network is None else replace(moment, traffic=None)
+
+    def drop(self, address: str, direction: Direction, percent: int) -> None:
+        assert self._network is not None, "the experiment declares that it needs one"
+        self._network.drop(direction(self._hosts[address], percent=percent))
+
+    def heal(self, address: str) -> None:
+        assert self._network is not None, "the experiment declares that it needs one"
+        self._network.heal()
+
+    def host_of(self, agent: AgentProcess) -> None:
+        return None
+
+
+def with_python(command: Sequence[str], python: str, source: str) -> list[str]:
+    """Return a command that runs this interpreter, changed to another one that imports from ``source``.
+
+    Any other command is returned unchanged.
+    """
+    if sys.executable not in command:
+        return list(command)
+    return ["env", f"PYTHONPATH={source}", python, *command[command.index(sys.executable) + 1 :]]

@@ -1,0 +1,78 @@
+"""The machines that a benchmark runs on: this one, or the hosts of an inventory."""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
+from functools import cached_property
+from pathlib import Path
+from typing import Protocol
+
+from rapid.agent.fleet import Fleet
+from rapid.bench.deployment import Deployment, LocalDeployment
+from rapid.bench.namespaces import SHARED, leave_network
+from rapid.bench.network import Network, obstacle
+from rapid.bench.origin import Origin, origin
+from rapid.bench.peers import Peer, build
+from rapid.bench.progress import Progress
+
+
+class Testbed(Protocol):
+    """Machines that have the package and the peers."""
+
+    origin: Origin
+    missing: Mapping[str, str]
+    """The reason for each peer that cannot run here, by name."""
+
+    @property
+    def fault_obstacle(self) -> str | None:
+        """The reason why packets cannot be dropped here, or None if they can."""
+
+    def prepare(self) -> None:
+        """Get ready for the next run. Raises RapidError if no further run is possible."""
+
+    def deploy(self, label: str, count: int, *, faults: bool) -> AbstractAsyncContextManager[Deployment]:
+        """Provide for one run of ``count`` processes, and end them all afterwards.
+
+        ``label`` names the run's logs. ``faults`` tells whether the run will drop packets.
+        """
+
+
+class LocalTestbed:
+    """This machine. ``source`` is a directory with another version of the package, for the members."""
+
+    def __init__(self, origin: Origin, missing: Mapping[str, str], source: Path | None = None) -> None:
+        self.origin = origin
+        self.missing = missing
+        self._source = source
+
+    @cached_property
+    def fault_obstacle(self) -> str | None:
+        return obstacle()
+
+    def prepare(self) -> None:
+        pass
+
+    @asynccontextmanager
+    async def deploy(self, label: str, count: int, *, faults: bool) -> AsyncIterator[Deployment]:
+        with tempfile.TemporaryDirectory() as data, Network(count) if faults else nullcontext() as network:
+            async with Fleet() as fleet:
+                yield LocalDeployment(fleet, Path(data), network, self._source)
+
+
+@contextmanager
+def open_testbed(peers: Sequence[Peer]) -> Iterator[Testbed]:
+    """Build the peers, and move this process to a network of its own for good."""
+    with Progress(len(peers)) as progress:
+        missing = build(peers, progress)
+    # only builds need the internet; no thread may run yet, not even that of a progress bar
+    network = leave_network()
+    if network == SHARED:
+        print(
+            "rapid bench: bytes and packets include those of other programs on lo, since this user may"
+            " not create a network namespace; root may",
+            file=sys.stderr,
+        )
+    yield LocalTestbed(origin(network), missing)
