@@ -93,6 +93,20 @@ def _sessions(store: Store) -> tuple[Row, list[Row]]:
     return header, rows
 
 
+def _hosts(store: Store) -> tuple[Row, list[Row]]:
+    """Return the table of the hosts, which has no rows for a single machine."""
+    header: Row = ["host", "address", "machine", "Python", "runs", "clock error, ms", "late, ms"]
+    found = store.rows(
+        "select name, address, machine, python, count(*), max(error), max(late) from hosts"
+        " group by name, address, machine, python order by min(rowid)"
+    )
+    return header, [
+        [*map(str, described), f"{1000 * error:.2f}", f"{1000 * late:.2f}"]
+        for *described, error, late in found
+    ]
+
+
+_HOSTS = "Times are corrected for each host's clock. The table gives the largest error and delay of any run."
 _SUMMARY = (
     "The best system of each experiment and size has the smallest median. The difference is the lead over the"
     " next system, and p is the probability of such a lead by chance."
@@ -115,6 +129,9 @@ def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
         if failures := problems(section):
             yield ""
             yield from (f"- {line}" for line in failures)
+    if (hosts := _hosts(store))[1]:
+        yield f"\n## Hosts\n\n{_HOSTS}\n"
+        yield from _markdown_table(*hosts)
     yield "\n<details><summary>Sessions</summary>\n"
     yield from _markdown_table(*_sessions(store))
     yield "\n</details>"
@@ -140,6 +157,9 @@ def _html(store: Store, found: list[Section]) -> Iterator[str]:
         for plot in plots(section):
             caption = escape(plot.caption)
             yield f"<figure>\n{plot.svg}<figcaption>{caption}</figcaption>\n</figure>"
+    if (hosts := _hosts(store))[1]:
+        yield f"<h2>Hosts</h2>\n<p>{escape(_HOSTS)}</p>"
+        yield from _html_table(*hosts)
     yield "<details><summary>Sessions</summary>"
     yield from _html_table(*_sessions(store))
     yield "</details>"

@@ -15,9 +15,13 @@ from rapid.bench.origin import Origin
 from rapid.errors import RapidError
 
 RUNNING, OK, FAILED, MISSING, INTERRUPTED = "running", "ok", "failed", "missing", "interrupted"
-_FORMAT = 1
-SCHEMA = f"""
-pragma user_version = {_FORMAT};
+SPOILED = "spoiled"
+"""The outcome of a run in which a host failed. Its measurements are stored, but no figure uses them."""
+_FORMAT = 2
+_BUSY_TIMEOUT = 120.0
+"""Seconds to wait for another benchmark that writes to the same file."""
+SCHEMA = """
+pragma user_version = 1;
 
 -- one call of `rapid bench run`
 create table sessions (
@@ -48,7 +52,7 @@ create table runs (
     options text not null,          -- JSON: of the experiment
     begun real not null,
     ended real,
-    outcome text not null,          -- ok, failed, missing, interrupted; running: it was cut short
+    outcome text not null,          -- ok, failed, missing, interrupted, spoiled; running: it was cut short
     problem text                    -- why, unless ok
 ) strict;
 
@@ -93,7 +97,13 @@ create table samples (
 ) strict;
 create index samples_of_moment on samples (moment);
 """
-REMOVALS = """
+"""Format 1. A new file is created in this format and then migrated, like an old one."""
+_TO_FORMAT_2 = """
+pragma user_version = 2;
+
+-- early files of format 1 have the former name of an option, and lack the next table
+update runs set options = replace(options, '"part"', '"fraction"');
+
 -- members that were in one view of a process and not in its next, for peers that report members
 create table if not exists removals (
     process integer not null references processes,
@@ -101,6 +111,20 @@ create table if not exists removals (
     name text not null              -- the address
 ) strict;
 create index if not exists removals_of_process on removals (process);
+
+alter table processes add column host text /* the name in the inventory; null on a single machine */;
+
+-- the hosts of a run on an inventory; all stored times are already corrected by the offset
+create table hosts (
+    run integer not null references runs,
+    name text not null,
+    address text not null,
+    machine text not null,
+    python text not null,
+    "offset" real not null,         -- the host's clock minus the controller's, in seconds
+    error real not null,            -- the bound of the offset's error
+    late real not null              -- the longest delay of a joint release or fault on this host
+) strict;
 """
 
 
@@ -117,6 +141,20 @@ class Process:
     """Times and sizes."""
     removals: tuple[tuple[float, str], ...] = ()
     """Times and names of members that were in one of its views and not in the next."""
+    host: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class HostRecord:
+    """A host of a run, with its clock's offset, the offset's error and its longest delay, in seconds."""
+
+    name: str
+    address: str
+    machine: str
+    python: str
+    offset: float
+    error: float
+    late: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +180,7 @@ class Store:
 
     def __init__(self, file: Path) -> None:
         try:
-            self._db = sqlite3.connect(file)
+            self._db = sqlite3.connect(file, timeout=_BUSY_TIMEOUT)
         except sqlite3.Error as problem:
             raise RapidError(
                 f"{file} is not a database of results: {problem}; name another file"
@@ -155,21 +193,35 @@ class Store:
 
     def _prepare(self, file: Path) -> None:
         try:
-            found: int = self._db.execute("pragma user_version").fetchone()[0]
-            is_new = not self._db.execute("select count(*) from sqlite_master").fetchone()[0]
+            if self._read_format() != _FORMAT:
+                with self._db as db:
+                    # another benchmark may create or migrate the file at the same time
+                    db.execute("begin immediate")
+                    self._migrate(file)
         except sqlite3.Error as problem:
             raise RapidError(
                 f"{file} is not a database of results: {problem}; name another file"
             ) from problem
-        if is_new:
-            self._db.executescript(f"begin; {SCHEMA} commit;")
-        elif found != _FORMAT:
-            raise RapidError(f"{file} has the format {found}, not {_FORMAT}; name another file")
-        # older files lack this table, and have the former name of an option
-        self._db.executescript(REMOVALS)
-        with self._db as db:
-            db.execute("""update runs set options = replace(options, '"part"', '"fraction"')
-                          where options like '%"part"%'""")
+
+    def _read_format(self) -> int:
+        return int(self.rows("pragma user_version")[0][0])
+
+    def _migrate(self, file: Path) -> None:
+        if not self.rows("select 1 from sqlite_master"):
+            self._execute_script(SCHEMA)
+        if self._read_format() == 1:
+            self._execute_script(_TO_FORMAT_2)
+        if (found := self._read_format()) != _FORMAT:
+            raise RapidError(f"{file} has the format {found}, not 1 or {_FORMAT}; name another file")
+
+    def _execute_script(self, script: str) -> None:
+        """Execute statements in the open transaction, which ``executescript`` would commit first."""
+        statement = ""
+        for line in script.splitlines(keepends=True):
+            statement += line
+            if sqlite3.complete_statement(statement):
+                self._db.execute(statement)
+                statement = ""
 
     def session(self, origin: Origin) -> int:
         """Store a new session, and return its id."""
@@ -199,6 +251,7 @@ class Store:
         problem: str | None = None,
         processes: Iterable[Process] = (),
         moments: Iterable[Moment] = (),
+        hosts: Iterable[HostRecord] = (),
     ) -> None:
         """Store the end of a run with all its measurements, in one transaction."""
         with self._db as db:
@@ -210,6 +263,7 @@ class Store:
                     "role": process.role,
                     "started": process.started,
                     "killed": process.killed,
+                    "host": process.host,
                 }
                 key = ids[process.group] = _insert(db, "processes", row)
                 db.executemany(
@@ -234,6 +288,8 @@ class Store:
                     for group, used in moment.usage.items()
                 ]
                 db.executemany("insert into samples values (?, ?, ?, ?, ?, ?)", samples)
+            for host in hosts:
+                _insert(db, "hosts", {"run": run, **asdict(host)})
             db.execute(
                 "update runs set ended = ?, outcome = ?, problem = ? where id = ?",
                 (time.time(), outcome, problem, run),

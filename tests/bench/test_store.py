@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import shutil
 import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from rapid.bench import report
 from rapid.bench.runs import load
-from rapid.bench.store import OK, RUNNING, Plan, Store
+from rapid.bench.store import OK, RUNNING, SCHEMA, Plan, Store
 from rapid.errors import RapidError
 
 from .fakes import ORIGIN, bootstrap_of_three, only
@@ -66,7 +69,7 @@ def test_a_rejected_file_is_closed(content: str, tmp_path: Path, monkeypatch: py
     db = sqlite3.connect(file)
     if not content:
         db.execute("create table other (x)")
-    monkeypatch.setattr(sqlite3, "connect", lambda _: db)
+    monkeypatch.setattr(sqlite3, "connect", lambda *_, **__: db)
     with pytest.raises(RapidError):
         Store(file)
     with pytest.raises(sqlite3.ProgrammingError, match="closed"):
@@ -78,3 +81,23 @@ def test_a_file_that_is_not_a_database_of_results_is_rejected(tmp_path: Path) ->
     file.write_text("plain text, and enough of it to be no header of SQLite")
     with pytest.raises(RapidError, match="is not a database of results"):
         Store(file)
+
+
+def test_a_file_of_format_2_is_reported_with_its_hosts_and_without_its_spoiled_run(tmp_path: Path) -> None:
+    file = Path(shutil.copy(Path(__file__).with_name("results-2.sqlite"), tmp_path))
+    with Store(file) as store:
+        summary = "\n".join(report._markdown(store, report.sections(load(store), compare_commits=False)))
+        assert store.rows("select distinct host from processes order by 1") == [("a",), ("b",)]
+    assert "| rapid-embedded 1 | 3 | 1, 1 spoiled | 2.50 |" in summary
+    assert "host b: connection lost" in summary
+    assert "| b | 10.0.0.2 | Abacus | CPython 3.11 | 2 | 0.40 | 3.00 |" in summary
+
+
+def test_a_failed_migration_leaves_a_file_of_format_1_unchanged(tmp_path: Path) -> None:
+    file = tmp_path / "db"
+    with closing(sqlite3.connect(file)) as db:
+        db.executescript(f"{SCHEMA} create table hosts (x);")
+    before = file.read_bytes()
+    with pytest.raises(RapidError, match="table hosts already exists"):
+        Store(file)
+    assert file.read_bytes() == before
