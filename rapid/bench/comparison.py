@@ -7,6 +7,7 @@ import statistics
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from rapid.bench.phases import split_sequences
 from rapid.bench.results import FAULTS, VALUES
 from rapid.bench.runs import Run
 from rapid.bench.sections import Cell, Section, spread
@@ -130,7 +131,7 @@ def comparison(before: Iterable[Run], after: Iterable[Run]) -> list[list[str]]:
 
 def _values(runs: Iterable[Run]) -> dict[tuple[str, str, int, str], dict[str, list[float]]]:
     found: dict[tuple[str, str, int, str], dict[str, list[float]]] = {}
-    for run in runs:
+    for run in split_sequences(runs):
         if run.outcome == OK:
             samples = found.setdefault((run.experiment, run.system, run.nodes, run.options), {})
             for name, value in VALUES[run.experiment](run).items():

@@ -11,6 +11,7 @@ from rapid.bench.network import inbound, outbound
 from rapid.bench.trial import RESTARTED, Trial
 
 Options = Mapping[str, float]
+Steps = Callable[[Trial, Options], Awaitable[None]]
 
 COLD = "bootstrap-cold"
 """The name of ``bootstrap`` with ``--cold``. It differs, so that no table or figure mixes them."""
@@ -23,7 +24,7 @@ class Experiment(NamedTuple):
     """
 
     what: str
-    run: Callable[[Trial, Options], Awaitable[None]]
+    run: Steps
     options: tuple[str, ...]
     networks: bool = False
 
@@ -58,26 +59,22 @@ async def freeze(trial: Trial, options: Options) -> None:
 
 
 async def _lose(trial: Trial, options: Options, how: Callable[[Sequence[AgentProcess]], None]) -> None:
-    await trial.form()
-    await trial.wait(options["settle"], "settling")
-    victims = trial.random.sample(_choose_candidates(trial), share(trial.nodes, options["fraction"]))
+    victims = trial.random.sample(_list_candidates(trial), share(trial.nodes, options["fraction"]))
     trial.measure("killed")
     how(victims)
-    await trial.agree(trial.nodes - len(victims))
+    await trial.agree(len(trial.members))
     trial.measure("agreed")
     await trial.wait(options["settle"], "settling")
     trial.measure("settled")
 
 
-def _choose_candidates(trial: Trial) -> list[AgentProcess]:
+def _list_candidates(trial: Trial) -> list[AgentProcess]:
     """Return the members that may fail. Of few voters, at most a minority may, so that a quorum remains."""
     return trial.members[min(trial.peer.voters, trial.nodes) // 2 + 1 :]
 
 
 async def idle(trial: Trial, options: Options) -> None:
     """Measure what a cluster costs while nothing happens."""
-    await trial.form()
-    await trial.wait(options["settle"], "settling")
     trial.measure("idle")
     await trial.wait(options["window"], "idle")
     trial.measure("settled", memory=True)
@@ -85,28 +82,55 @@ async def idle(trial: Trial, options: Options) -> None:
 
 async def churn(trial: Trial, options: Options) -> None:
     """One joiner after another leaves and restarts at its address, as in a rolling restart."""
-    await trial.form()
-    await trial.wait(options["settle"], "settling")
+    size = len(trial.members)
     for agent in trial.joiners[: int(options["restarts"])]:
         trial.measure("restart")
         await trial.stop(agent)
         again = await trial.start(str(agent), RESTARTED)
         await trial.until(lambda agent: agent.is_ready, [again], "not ready")
         again.release()
-        await trial.agree(trial.nodes)
+        await trial.agree(size)
     trial.measure("restarted")
     await trial.wait(options["settle"], "settling")
-    await trial.agree(trial.nodes)
+    await trial.agree(size)
     trial.measure("settled")
 
+
+def _form_first(phase: Steps) -> Steps:
+    """Return an experiment that forms a cluster, lets it settle, and runs the phase."""
+
+    async def run(trial: Trial, options: Options) -> None:
+        await trial.form()
+        await trial.wait(options["settle"], "settling")
+        await phase(trial, options)
+
+    return run
+
+
+def _chain(names: Sequence[str]) -> Steps:
+    """Return an experiment that runs these phases on one cluster. Each ends with the moment ``settled``."""
+
+    async def run(trial: Trial, options: Options) -> None:
+        for name in names:
+            await _PHASES[name](trial, options)
+
+    return run
+
+
+_PHASES = {"bootstrap": bootstrap, "idle": idle, "crash": crash, "freeze": freeze, "churn": churn}
+SEQUENCES = {
+    "lifecycle": ("bootstrap", "idle", "crash"),
+    "lifecycle-long": ("bootstrap", "idle", "crash", "freeze", "churn"),
+}
+"""Experiments that share one cluster, since starting its processes costs more than most of them."""
 
 EXPERIMENTS = {
     "bootstrap": Experiment("N processes join at once", bootstrap, ("settle",)),
     COLD: Experiment("N processes are started at once, and join", bootstrap_cold, ("settle",)),
-    "crash": Experiment("some of them are killed", crash, ("settle", "fraction")),
-    "freeze": Experiment("some of them stop answering", freeze, ("settle", "fraction")),
-    "idle": Experiment("nothing happens", idle, ("settle", "window")),
-    "churn": Experiment("a rolling restart", churn, ("settle", "restarts")),
+    "crash": Experiment("some of them are killed", _form_first(crash), ("settle", "fraction")),
+    "freeze": Experiment("some of them stop answering", _form_first(freeze), ("settle", "fraction")),
+    "idle": Experiment("nothing happens", _form_first(idle), ("settle", "window")),
+    "churn": Experiment("a rolling restart", _form_first(churn), ("settle", "restarts")),
     "loss-in": Experiment("one loses 80 % of what is sent to it", loss(inbound), ("settle", "fault"), True),
     "loss-out": Experiment("one loses 80 % of what it sends", loss(outbound), ("settle", "fault"), True),
     "flipflop-in": Experiment(
@@ -115,9 +139,19 @@ EXPERIMENTS = {
     "flipflop-out": Experiment(
         "nothing comes from one, again and again", flipflop(outbound), ("settle", "fault", "period"), True
     ),
+    "lifecycle": Experiment(
+        "bootstrap, idle and crash on one cluster",
+        _chain(SEQUENCES["lifecycle"]),
+        ("settle", "window", "fraction"),
+    ),
+    "lifecycle-long": Experiment(
+        "the same, then freeze and churn among the survivors",
+        _chain(SEQUENCES["lifecycle-long"]),
+        ("settle", "window", "fraction", "restarts"),
+    ),
 }
 GROUPS = {
-    "all": tuple(EXPERIMENTS),
+    "all": tuple(name for name in EXPERIMENTS if name not in SEQUENCES),
     "loss": ("loss-in", "loss-out"),
     "flipflop": ("flipflop-in", "flipflop-out"),
 }

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import pairwise
+from statistics import fmean
 
 from rapid.bench.experiments import COLD
 from rapid.bench.rings import most_rings
 from rapid.bench.runs import Moment, Run, Time
-from rapid.bench.trial import FAULTY
+from rapid.bench.trial import FAULTY, SERVER
 from rapid.errors import RapidError
 
 FAULTS = ("loss-in", "loss-out", "flipflop-in", "flipflop-out")
@@ -62,8 +63,14 @@ Values = dict[str, float]
 
 
 def bootstrap(run: Run) -> Values:
-    """Return the slowest member's time, the distinct view sizes, the cost of forming, and the memory."""
-    return _formation(run, "released", bootstrap_times(run))
+    """Return the slowest member's time, the distinct view sizes, the costs, and the memory."""
+    values = _formation(run, "released", bootstrap_times(run))
+    if (released := run.at("released")) is not None and released.cpu:
+        starts = [used for key, used in released.cpu.items() if run.processes[key].role != SERVER]
+        values["CPU ms of a start"] = 1000 * fmean(starts)
+        if "CPU s, all together" in values:
+            values["CPU s, with the starts"] = values["CPU s, all together"] + sum(starts)
+    return values
 
 
 def bootstrap_cold(run: Run) -> Values:

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
+from rapid.bench.phases import split_sequences
 from rapid.bench.results import TIMES, VALUES, Values
 from rapid.bench.runs import Run, Time
 from rapid.bench.store import FAILED, MISSING, OK
@@ -101,7 +102,7 @@ class Section:
 def sections(runs: Iterable[Run], *, compare_commits: bool) -> list[Section]:
     """Group the runs into sections, ordered by their first runs."""
     found: dict[Conditions, dict[tuple[str, int], list[Run]]] = {}
-    for run in runs:
+    for run in split_sequences(runs):
         origin = run.origin
         code = None if compare_commits else origin.code
         conditions = Conditions(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from rapid.bench.experiments import EXPERIMENTS
+from rapid.bench.experiments import EXPERIMENTS, SEQUENCES
 from rapid.bench.plots import OVER_SIZES, TIMES_OF
 from rapid.bench.results import (
     TIMES,
@@ -28,7 +28,7 @@ from .fakes import ORIGIN, bootstrap_of_three, cold_bootstrap_of_three, moment, 
 
 
 def test_every_experiment_has_its_numbers_and_figures() -> None:
-    assert set(VALUES) == set(OVER_SIZES) == set(EXPERIMENTS)
+    assert set(VALUES) == set(OVER_SIZES) == set(EXPERIMENTS) - set(SEQUENCES)
     assert set(TIMES) == set(TIMES_OF)
 
 
@@ -56,6 +56,8 @@ def test_the_figures_of_a_bootstrap_follow_from_its_run(tmp_path: Path) -> None:
         "seconds until all see all": 2.5,
         "distinct sizes": 3,
         "CPU s, all together": 2.0,
+        "CPU ms of a start": 1000.0,
+        "CPU s, with the starts": 5.0,
         "kB, all together": 5.0,
         "packets, all together": 10,
         # 5 s of the machine, less 1 s to read it and 2 s of the members, of 2 cores for 3 s

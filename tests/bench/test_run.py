@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from rapid.bench.experiments import EXPERIMENTS
+from rapid.bench.experiments import EXPERIMENTS, GROUPS
 from rapid.bench.results import VALUES
 from rapid.bench.runs import load
 from rapid.bench.simulated import EXPERIMENTS as SIMULATED
@@ -35,7 +35,7 @@ def test_every_experiment_runs_in_small(tmp_path: Path) -> None:
     file = tmp_path / "db"
     options = ["--nodes", "4", "--runs", "1", "--settle", "0.1", "--window", "0.3", "--restarts", "1"]
     # those that break networks are in test_faults.py
-    names = [name for name, experiment in EXPERIMENTS.items() if not experiment.networks]
+    names = [name for name in GROUPS["all"] if not EXPERIMENTS[name].networks]
     command = [*RUN, *names, *options, "--db", str(file)]
     done = subprocess.run(command, env=environment(), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
