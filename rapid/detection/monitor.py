@@ -35,6 +35,9 @@ BULK_JOIN_PER_INTERVAL = 100
 BULK_JOIN_MAX_INTERVALS = 5.0
 """The maximum delay of first probes, in intervals. They open connections, which on a shared machine would
 delay the view for the other members."""
+TIMEOUT_PER_MEMBER = 0.01
+"""Seconds of ``probe_timeout`` for each member that shares a tick. A group that runs on one machine must
+finish its burst of probes well within the timeout."""
 IDLE, PROBED, PROBED_TWICE = range(3)
 """The phases of an edge: no probe in flight, the probe sent once, the probe resent."""
 
@@ -141,6 +144,9 @@ class Monitor:
       row is probed in every other interval, because probes are most of what an idle member costs. When it
       does not answer, it is probed again at once, and then in each interval. So a silent subject is found
       faulty half an interval later than with all probes.
+    - Members that are given the same instant as ``tick_origin`` probe at the same ticks, in groups of
+      bounded size, so that a subject answers several observers in one wake-up. The origin only shifts the
+      ticks: with any value, or none, the intervals and timeouts are the same.
     - While the view is ``changing``, such a probe waits for one interval, once. Where many processes share a
       machine, this leaves the processor to those that have to agree.
     - A probe that is not answered within half of the timeout is sent once more, so that one lost message does
@@ -161,6 +167,7 @@ class Monitor:
         checks: bool = False,
         stats: Counter[str] | None = None,
         lag: TimerLag | None = None,
+        tick_origin: float | None = None,
     ) -> None:
         self._settings = settings
         self._make_failure_detector = make_failure_detector
@@ -172,7 +179,10 @@ class Monitor:
         self._heap: list[tuple[float, int, Edge]] = []
         self._order = 0
         self._sequence = 0
-        self._phase = rng.random() * settings.probe_interval
+        self._tick_origin = tick_origin
+        self._share = rng.random()
+        """This member's place among the possible phases, from 0 to 1."""
+        self._phase = self._share * settings.probe_interval
         self._restart_grace_until = -inf
         self._seats: list[Endpoint] = []
         """The voters outside the view. One that returns starts with a new history, like any joiner."""
@@ -200,6 +210,7 @@ class Monitor:
         ``joined`` is the number of new members. When there are many, the first probes of new edges wait.
         ``others`` are probed as well, and never reported.
         """
+        self._align(configuration.size)
         watched = configuration.subjects(me) if me in configuration else ()
         returned = {endpoint for endpoint in self._seats if endpoint in configuration}
         self._seats = [seat.endpoint for seat in configuration.seats]
@@ -383,6 +394,13 @@ class Monitor:
     def _answer_timeout(self, now: float) -> float:
         """Return the seconds to wait for an answer to each message of a probe."""
         return self._settings.probe_timeout / 2 + LAG_FACTOR * self._lag.at(now)
+
+    def _align(self, size: int) -> None:
+        """Take the phase of this member's group. The groups divide the period of stable subjects evenly."""
+        if self._tick_origin is not None:
+            period = 2 * self._settings.probe_interval
+            groups = 1 + floor(size * TIMEOUT_PER_MEMBER / self._settings.probe_timeout)
+            self._phase = self._tick_origin % period + floor(self._share * groups) / groups * period
 
     def _next_tick(self, after: float, every: int = 1) -> float:
         """Return this member's next probe time. Probing all subjects together saves wake-ups."""

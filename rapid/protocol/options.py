@@ -35,6 +35,9 @@ class NodeOptions:
     """Whether to output a :class:`Save` before the messages that depend on it, for :meth:`Node.restore`."""
     level: int = PROTOCOL_LEVEL
     """The protocol level to speak; a lower one simulates an older version."""
+    tick_origin: float | None = None
+    """An instant that all members know, such as the wall clock's zero, on this node's clock. Probes are
+    aligned to it, which saves wake-ups. A wrong value costs only that saving."""
     alerted: Callable[[Configuration, Alert], None] | None = None
     """Called with each new valid alert and its configuration. It must neither block nor raise."""
 

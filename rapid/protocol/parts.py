@@ -47,6 +47,7 @@ class Parts:
             checks=options.checks,
             stats=context.stats,
             lag=context.lag,
+            tick_origin=options.tick_origin,
         )
         self.join_handler = JoinHandler(context, self.monitor, checks=options.checks)
         self.next_election = BootstrapElection(context.me, options.bootstrap_expect, settings)

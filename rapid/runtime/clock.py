@@ -15,3 +15,8 @@ def _of_this_system() -> Callable[[], float]:
 
 clock: Callable[[], float] = _of_this_system()
 """Return the time in seconds."""
+
+
+def wall_clock_origin() -> float:
+    """Return the time of :data:`clock` at which the wall clock read zero."""
+    return clock() - time.time()

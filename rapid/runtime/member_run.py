@@ -27,6 +27,7 @@ from rapid.protocol.outputs import (
     Left,
 )
 from rapid.runtime import process_exit
+from rapid.runtime.clock import wall_clock_origin
 from rapid.runtime.contained import contained
 from rapid.runtime.driver import Core, Driver, uncancellable_future
 from rapid.runtime.event_log import Lifecycle, explained
@@ -88,7 +89,8 @@ class MemberRun:
         )
 
         def make(me: Endpoint, rng: Random) -> Core:
-            self._node = Node(me, rng, replace(options, failure_detector=failure_detector))
+            own = replace(options, failure_detector=failure_detector, tick_origin=wall_clock_origin())
+            self._node = Node(me, rng, own)
             self._lifecycle.listening(me, self.node_id)
             return self._node
 

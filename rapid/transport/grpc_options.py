@@ -15,8 +15,9 @@ RECEIVE_SLACK = 1024
 counts it."""
 HANDSHAKE_TIMEOUT = 20.0
 """Seconds that a new connection may take for the HTTP/2 handshake before it is closed."""
-UNUSED_TIMEOUT = 5.0
-"""Seconds after which a connection from a peer is closed when it has no stream; it may take twice as long."""
+UNUSED_TIMEOUT = 30.0
+"""Seconds after which a connection from a peer is closed when it has no stream; it may take twice as long.
+gRPC wakes several threads at this interval for each connection, also for one that is in use."""
 KEEPALIVE = 5.0
 """Seconds without data after which a connection to a peer is pinged, and seconds that the answer may take. So
 a broken connection is found, and replaced once the link is healed, without waiting for TCP's timeouts."""

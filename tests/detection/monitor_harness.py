@@ -58,6 +58,7 @@ class Bench:
         *,
         checks: bool = False,
         seed: int = 1,
+        tick_origin: float | None = None,
     ) -> None:
         self.time = Scheduler()
         self.settings = settings
@@ -76,6 +77,7 @@ class Bench:
             checks=checks,
             stats=self.stats,
             lag=self.lag,
+            tick_origin=tick_origin,
         )
         self.configuration = Configuration.of(ClusterId(bytes(16)), 1, map(member, range(size)), settings.k)
         self.monitor.configure(self.configuration, at(0), self.now)
