@@ -7,11 +7,9 @@ names the cause; the caller adds the source.
 from __future__ import annotations
 
 import codecs
-import json
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from decimal import Decimal
 from ipaddress import ip_address
 
 from rapid.errors import EndpointError
@@ -29,7 +27,7 @@ _INVISIBLE = "\ufeff\u200b\u2060\x1a"
 _QUOTES = ('""', "''", "\u201c\u201d", "\u2018\u2019")
 _TRUE, _FALSE = ("true", "yes", "on", "1", "t", "y"), ("false", "no", "off", "0", "f", "n")
 _UNITS = {
-    name: Decimal(seconds)
+    name: seconds
     for names, seconds in (
         ("us \u00b5s \u03bcs", "0.000001"),
         ("ms msec millisecond milliseconds", "0.001"),
@@ -39,7 +37,7 @@ _UNITS = {
     )
     for name in names.split()
 }
-_AMOUNT = re.compile(r"(\d+(?:\.\d*)?|\.\d+)\s*([^\W\d]+)\s*")
+_AMOUNT = r"(\d+(?:\.\d*)?|\.\d+)\s*([^\W\d]+)\s*"
 
 
 def decode(data: bytes, *, strict: bool = True) -> str:
@@ -94,9 +92,11 @@ def parse_duration(text: str) -> float:
     rest = unquote(text).lower()
     with suppress(ValueError):
         return float(rest)
+    from decimal import Decimal  # every member loads this module, and few parse durations
+
     total, position = Decimal(0), 0
-    while (amount := _AMOUNT.match(rest, position)) and amount[2] in _UNITS:
-        total, position = total + Decimal(amount[1]) * _UNITS[amount[2]], amount.end()
+    while (amount := re.compile(_AMOUNT).match(rest, position)) and amount[2] in _UNITS:
+        total, position = total + Decimal(amount[1]) * Decimal(_UNITS[amount[2]]), amount.end()
     if not rest or position < len(rest):
         hint = "; write a decimal point, not a comma" if re.search(r"\d,\d", rest) else ""
         raise ValueError(f"{text!r}: expected a number of seconds, or a duration such as 500ms or 2m{hint}")
@@ -115,6 +115,8 @@ def split_list(text: str) -> list[str]:
 def parse_json(text: str) -> object:
     """Return the JSON array or object in the text, with its numbers as they are written; otherwise None."""
     if text.startswith(("[", "{")):
+        import json
+
         with suppress(ValueError, RecursionError):
             return json.loads(text, parse_int=str, parse_float=str)
     return None

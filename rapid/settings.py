@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from math import inf
 from typing import Any
 
 from rapid.arguments import require_number
 from rapid.errors import SettingsError
+from rapid.records import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,7 +14,7 @@ PACKAGE = Path(__file__).parent.parent / "rapid"
 
 BELOW = {"overlay", "detection", "consensus", "protocol"}
 """The packages below the line: sans-IO."""
-PLAIN = {"errors", "settings", "arguments"}
+PLAIN = {"errors", "settings", "arguments", "records"}
 """Values that every layer may use."""
 TOLD = {"views"}
 """The values that applications receive: as pure as the core."""
@@ -22,7 +22,8 @@ ALLOWED = {
     "errors": set[str](),
     "counters": set[str](),
     "arguments": {"errors"},
-    "settings": {"errors", "arguments"},
+    "records": set[str](),
+    "settings": {"errors", "arguments", "records"},
     "overlay": PLAIN,
     "detection": PLAIN | {"overlay"},
     "consensus": PLAIN | {"overlay"},

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from math import erfc, fsum, inf, log10, sqrt
 from typing import Protocol, runtime_checkable
 
 from rapid.arguments import require_number, require_whole
 from rapid.errors import SettingsError
+from rapid.records import dataclass
 
 
 @runtime_checkable

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import cached_property
 
 import xxhash
+
+from rapid.records import dataclass
 
 VALUE_LIMIT = 256 * 1024
 """The maximum size of one value, in bytes."""

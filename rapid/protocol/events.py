@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from rapid.overlay.member import ClusterId, Endpoint
+from rapid.records import dataclass
 
 
 @dataclass(frozen=True, slots=True)

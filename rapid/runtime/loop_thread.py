@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import ctypes
 import os
 import sys
 import threading
@@ -57,7 +56,8 @@ class LoopThread:
         self._loop.set_exception_handler(_report)
         atexit.register(self._exit)
         if hasattr(os, "register_at_fork"):
-            os.register_at_fork(after_in_child=self._disown)
+            # ctypes is loaded in the parent, because a forked child cannot load libraries safely
+            os.register_at_fork(before=lambda: import_module("ctypes"), after_in_child=self._disown)
 
     def enter(self, lost: Lost = _nothing_to_do) -> asyncio.AbstractEventLoop:
         """Register a user, and return the loop, which is running or about to run.
@@ -132,6 +132,8 @@ class LoopThread:
 
     def _disown(self) -> None:
         """Keep the loop in a forked child: closing it would unregister files that the parent waits for."""
+        import ctypes
+
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._loop))
 
 

@@ -6,7 +6,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from random import Random
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -26,6 +26,7 @@ from rapid.protocol.outputs import (
     LeaseRenewed,
     Left,
 )
+from rapid.records import dataclass
 from rapid.runtime import process_exit
 from rapid.runtime.clock import wall_clock_origin
 from rapid.runtime.contained import contained

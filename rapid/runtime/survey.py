@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Callable, Iterable
 from dataclasses import asdict, fields
 from typing import TYPE_CHECKING, Any
@@ -22,6 +21,7 @@ AT_ONCE = 32
 
 def serve_survey(calls: Calls, statuses: Callable[[], list[WorkStatus]]) -> None:
     """Answer surveys on the running loop. On the library's loop, a hung application is reported too."""
+    import json  # every member loads this module, and few take part in surveys
 
     async def answer(sender: Endpoint, payload: bytes) -> bytes:
         return json.dumps([asdict(status) for status in statuses()]).encode()
@@ -33,6 +33,8 @@ async def survey(
     calls: Calls, members: Iterable[Endpoint], seconds: float
 ) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
     """Return the blocks of each member; None for a member that gives no valid answer in time."""
+    import json
+
     found: dict[Endpoint, tuple[WorkStatus, ...] | None] = dict.fromkeys(members)
     loop, waiting = asyncio.get_running_loop(), iter(tuple(found))
     deadline = loop.time() + seconds

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-_UNVERIFIED = re.compile(r"certificate_verify_failed(?:: (?P<why>[^:]+))?", re.IGNORECASE)
+_UNVERIFIED = r"certificate_verify_failed(?:: (?P<why>[^:]+))?"
 
 
 def handshake_problem(details: str, *, secure: bool) -> str | None:
@@ -19,7 +19,7 @@ def handshake_problem(details: str, *, secure: bool) -> str | None:
         return "it closed the connection at once; perhaps it speaks only TLS" if closed else None
     if "wrong_version_number" in text:
         return "TLS handshake failed: it does not speak TLS"
-    if unverified := _UNVERIFIED.search(details):
+    if unverified := re.search(_UNVERIFIED, details, re.IGNORECASE):
         why = f": {unverified['why'].strip()}" if unverified["why"] else ""
         return f"TLS handshake failed: its certificate is not valid under this member's ca{why}"
     if "hostname verification" in text or "peer name" in text:

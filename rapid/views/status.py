@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from enum import StrEnum
 
 from rapid.overlay.member import Endpoint
+from rapid.records import dataclass
 from rapid.views.view import (
     Change,
     Evicted,

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Self
 
 from rapid.errors import TokenError
 from rapid.overlay.member import ClusterId
+from rapid.records import dataclass
 
 _TEXT = re.compile(r"([0-9a-f]{32}):(0|[1-9][0-9]{0,19})")
 _VERSION_BYTES = 8

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import field, fields, replace
 from functools import cached_property, lru_cache, partial
 
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues
@@ -17,6 +17,7 @@ from rapid.protocol.events import QuorumRestored as QuorumRestored
 from rapid.protocol.events import RejoinDelayed as RejoinDelayed
 from rapid.protocol.events import RejoinFailed as RejoinFailed
 from rapid.protocol.lease.offers import Offer, is_idle
+from rapid.records import dataclass
 from rapid.views import hashing as placement
 from rapid.views.token import FencingToken
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from rapid.records import dataclass
 
 SAMPLE = 100
 """The most items that a status names."""

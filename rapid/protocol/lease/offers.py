@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from typing import NamedTuple
@@ -50,6 +49,8 @@ def is_idle(member: Member) -> bool:
 
 def encode_offers(offers: Iterable[Offer]) -> str:
     """Return the offers as a metadata value: JSON rows without their trailing defaults."""
+    import json  # a member without exclusive work does not load it
+
     rows = []
     for offer in sorted(set(offers)):
         row = list(offer)
@@ -67,6 +68,8 @@ def read_offers(metadata: Mapping[str, str]) -> tuple[Offer, ...]:
 
 @lru_cache(maxsize=256)
 def _decode(text: str) -> tuple[Offer, ...]:
+    import json
+
     try:
         # a later version may append fields
         return tuple(_check(Offer(*row[: len(Offer._fields)])) for row in json.loads(text))
