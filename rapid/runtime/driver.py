@@ -386,8 +386,10 @@ class Driver:
             case Notify(Rejected(reason, sender)):
                 log.debug("a message was rejected", reason=reason, sender=sender and str(sender))
             case Notify(event):
-                if self._checks is not None and isinstance(event, Installed):
-                    self._checks.forget_removed(event.configuration)
+                if isinstance(event, Installed):
+                    self._transport.release_seeds()
+                    if self._checks is not None:
+                        self._checks.forget_removed(event.configuration)
                 self._happened(event)
             case Save(state):
                 assert self._state_file is not None, "the node saves its state only when there is a file"

@@ -67,6 +67,8 @@ class OutboundStream(Stream):
     def __init__(self, host: Dialler, endpoint: Endpoint, *, failed_at: float | None) -> None:
         super().__init__(host)
         self.endpoint = endpoint
+        self.to_seed = False
+        """Whether a request to join was sent since this process last joined."""
         self._failed_at = failed_at
         self._channel: grpc.aio.Channel | None = None
         self._call: Any = None  # grpc's call types are generic in ways that its stubs get wrong

@@ -8,6 +8,7 @@ import ipaddress
 import socket
 from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Protocol
 
 from rapid.deprecated.wire import refuse_pieces
@@ -17,7 +18,7 @@ from rapid.overlay.member import Endpoint
 from rapid.proto.codec import Encoder
 from rapid.proto.frames import FRAME_OVERHEAD, ByteBudget, accept_all
 from rapid.proto.pieces import Encoded, LargeMessage
-from rapid.protocol.messages import Header, JoinRequest, Message
+from rapid.protocol.messages import Header, JoinRequest, Message, ObserveRequest
 from rapid.settings import Settings
 from rapid.transport.capacity import Capacity, Openings, capacity
 from rapid.transport.grpc_import import grpc, let_children_end, require_usable, warn_at_fork
@@ -53,6 +54,11 @@ CROWDED = "too many streams from peers"
 """The event in the log when streams from peers are ended or refused to make room."""
 SKIPPED = "a large message was skipped"
 """The event in the log when the node refuses a large message."""
+
+EVICTED = "closed to make room for another peer"
+"""The details of the status with which a quiet stream ends."""
+DISMISSED = "closed to make room for another joiner; the request stands"
+"""The details of the status with which a seed ends the stream of a waiting joiner. Joiners compare them."""
 
 IN_USE = (errno.EADDRINUSE, errno.EACCES)
 """The errors of an address that is in use. EACCES is for Windows; elsewhere it concerns privileged ports."""
@@ -134,6 +140,8 @@ class Transport:
         self._me: Endpoint | None = None
         self._outbound: dict[Endpoint, OutboundStream] = {}
         self._inbound: set[InboundStream] = set()
+        self._waiting_joiners: dict[Stream, None] = {}
+        """The streams of joiners that this seed has taken on, the oldest first. They give way to new ones."""
         self._failures: dict[Endpoint, tuple[float, str]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._sweep: asyncio.TimerHandle | None = None
@@ -207,7 +215,21 @@ class Transport:
                 self.stats["streams_evicted_outbound"] += 1
                 self._outbound.pop(next(iter(self._outbound))).close()
         self._outbound[to] = stream  # the dict is in the order of last use
+        if type(message) is JoinRequest:
+            stream.to_seed = True
         stream.put(self._encode(message, to))
+
+    def release_seeds(self) -> None:
+        """Close the streams to seeds soon, unless they are used again. Call this when the process has joined.
+
+        Otherwise a seed would keep a connection from each joiner for ``IDLE_TIMEOUT``.
+        """
+        # a seed that is also a subject is probed within this time
+        expires = self.loop.time() + 2 * self.settings.probe_interval
+        for stream in self._outbound.values():
+            if stream.to_seed:
+                stream.to_seed = False
+                stream.last_put = min(stream.last_put, expires - IDLE_TIMEOUT)
 
     def reply(self, token: Hashable, message: Message) -> None:
         """Queue a reply on the stream of ``token``. It is dropped and counted when the stream has ended."""
@@ -277,8 +299,13 @@ class Transport:
     def deliver(self, messages: list[Message], stream: Stream) -> None:
         """Deliver messages of a peer, unless the transport is closed."""
         if not self.closed:
-            if messages and isinstance(messages[-1], JoinRequest):
-                stream.join_attempt = messages[-1].attempt
+            last = messages[-1]
+            if self._waiting_joiners:
+                self._waiting_joiners.pop(stream, None)
+            if type(last) is JoinRequest:
+                stream.join_attempt = last.attempt
+            elif type(last) is ObserveRequest and last.relay and stream in self._inbound:
+                self._waiting_joiners[stream] = None
             self.received(messages, stream)
 
     def refused(self, header: Header) -> str | None:
@@ -310,9 +337,11 @@ class Transport:
     def stream_failed(self, stream: OutboundStream, refused: bool, reason: str) -> None:
         """Note the failure of a stream to a peer, and report it."""
         endpoint = stream.endpoint
-        self.resolver.forget(endpoint.host)
         if self._outbound.get(endpoint) is stream:
             del self._outbound[endpoint]
+        if reason == DISMISSED:
+            return  # a report would make the joiner ask again, and displace another
+        self.resolver.forget(endpoint.host)
         self.stats["streams_failed"] += 1
         self._failures.pop(endpoint, None)
         self._failures[endpoint] = asyncio.get_running_loop().time(), reason
@@ -323,24 +352,39 @@ class Transport:
             self._failed(endpoint, refused)
 
     def inbound_opened(self, stream: InboundStream) -> bool:
-        """Whether a new stream is accepted. When there are too many, it may replace the quietest one."""
+        """Return whether a new stream is accepted. When there are too many, another may have to end."""
         limit = self.capacity.inbound - (0 if self.calls is None else self.calls.inbound_streams)
         if self._inbound and len(self._inbound) >= limit:
             if self._is_new(CROWDED):
                 log.warning(CROWDED, limit=limit, consequence="those that are quiet are ended")
-            quietest = min(self._inbound, key=lambda one: one.last_received)
-            if stream.last_received - quietest.last_received < MIN_QUIET:
+            if not self._make_room(stream.last_received):
                 self.stats["rejected:stream"] += 1
                 return False
             self.stats["streams_evicted_inbound"] += 1
-            self._inbound.discard(quietest)
-            quietest.end("closed to make room for another peer")
         self.stats["streams_accepted"] += 1
         self._inbound.add(stream)
         return True
 
+    def _make_room(self, now: float) -> bool:
+        """End the stream of the longest-waiting joiner, or else a quiet one. Return whether one ended.
+
+        A waiting joiner does not need its stream: other members tell it of its admission.
+        """
+        if self._waiting_joiners:
+            evicted, reason = next(iter(self._waiting_joiners)), DISMISSED
+            assert isinstance(evicted, InboundStream), "deliver() adds only these"
+        else:
+            evicted, reason = min(self._inbound, key=attrgetter("last_received")), EVICTED
+            if now - evicted.last_received < MIN_QUIET:
+                return False
+        self.inbound_closed(evicted)
+        evicted.end(reason)
+        return True
+
     def inbound_closed(self, stream: InboundStream) -> None:
+        """Forget a stream from a peer."""
         self._inbound.discard(stream)
+        self._waiting_joiners.pop(stream, None)
 
     def _sweep_idle(self) -> None:
         loop = asyncio.get_running_loop()
