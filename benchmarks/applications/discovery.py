@@ -77,7 +77,7 @@ async def backend(fleet: Fleet, peer: Peer, address: str, seed: str) -> tuple[Ag
     http = http_address(address)
     server = await fleet.launch([sys.executable, "-m", "benchmarks.applications.backend", http], http)
     extra = ["--wait", "--exit-with-stdin", "--no-members"]
-    if peer.folder == "rapid":
+    if peer.name == "rapid":
         extra += ["--metadata", "role=backend", "--metadata", f"http={http}"]
     member = await fleet.launch(peer.command(address, [seed], *extra), address)
     starting = [agent for agent in fleet.agents if not agent.is_ready]

@@ -85,6 +85,7 @@ PEERS = (
     Peer("kinship-raised", "0.4.0", "kinship", options=("--raise-stream-limit",)),
     Peer("zookeeper", "3.8.0", "zookeeper", needs_server=True),
     Peer("pekko", "1.7.0", "pekko"),
+    Peer("casty", "0.30.2", "casty"),
     Peer("rapid-voters", __version__, module=("rapid.bench.embedded.agent",), gives_up=True, voters=5),
     Peer("rapid-release", "0.1.0", "release", gives_up=True),
     Peer("rapid-release-voters", "0.1.0", "release", gives_up=True, voters=5),

@@ -98,6 +98,7 @@ class TestBuilds:
         [
             ("memberlist", "go.mod", r"^require github.com/hashicorp/memberlist v(\S+)$"),
             ("kinship", "requirements.txt", r"^kinship==(\S+)"),
+            ("casty", "requirements.txt", r"^casty==(\S+)"),
             ("pekko", "pom.xml", r"<artifactId>pekko-cluster_\S+</artifactId>\s*<version>(\S+)</version>"),
         ],
     )
