@@ -59,12 +59,13 @@ IN_PARALLEL := -n $(WORKERS) --dist worksteal
 # the tests start hundreds of processes, and each would compile the library again
 export PYTHONDONTWRITEBYTECODE :=
 
-# where the servers for `make kubernetes` and `make prometheus` are installed
+# where the servers for `make kubernetes`, `make prometheus` and `make many-hosts` are installed
 SERVERS ?= build/servers
 CONDA ?= $(firstword $(shell command -v micromamba; command -v mamba; command -v conda; true))
 KUBERNETES_VERSION ?= 1.34.3
 KUBERNETES := $(abspath $(SERVERS))/kubernetes-$(KUBERNETES_VERSION)
 PROMETHEUS := $(abspath $(SERVERS))/prometheus
+OPENSSH := $(abspath $(SERVERS))/openssh
 
 .PHONY: help install quick demo bench-smoke service-discovery datastore exclusive test coverage verify network fuzz mutants docs reference package other-python compat lint format types proto clean
 .PHONY: kubernetes kubernetes-servers prometheus prometheus-servers linearizability
@@ -81,6 +82,7 @@ help:
 	@echo "make verify       the long checks; BUDGET=3600 seconds of them"
 	@echo "make failover     schedules and rapid run through kills and stops; installs Celery and Redis"
 	@echo "make network      processes on broken networks; needs root on Linux, iproute2 and nftables"
+	@echo "make many-hosts   benchmarks on six hosts in namespaces, over SSH; needs root on Debian or Ubuntu"
 	@echo "make kubernetes   the manifest under a real control plane; needs root on Linux, and micromamba or conda"
 	@echo "make postgres     placement with its tables in a real PostgreSQL server; installs Debian's as root"
 	@echo "make linearizability  calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux"
@@ -148,6 +150,25 @@ verify: $(VENV)/.installed-dev
 network: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -m network $(PYTEST_FLAGS)
 	$(BIN)/python -m tests.network.nemesis $(OPTIONS)
+
+# OTHER=python3.13 also tries a host with that interpreter
+.PHONY: many-hosts
+many-hosts: $(VENV)/.installed-dev $(OPENSSH)/.installed
+	OPENSSH=$(OPENSSH) OTHER=$(OTHER) $(BIN)/python -m pytest -m many_hosts --verbose --capture=no \
+		--timeout 600 $(PYTEST_FLAGS) tests/bench/hosts
+
+# the server is only unpacked, so that no service starts and no host key or account is created
+$(OPENSSH)/.installed:
+	@command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] || { echo "make many-hosts needs root and apt-get" >&2; exit 1; }
+	apt-get update -qq
+	@for need in ssh:openssh-client ip:iproute2 nft:nftables /usr/bin/python3:python3; do \
+		command -v $${need%:*} >/dev/null || apt-get install -qq --yes --no-install-recommends $${need#*:}; done
+	rm -rf $(OPENSSH)
+	mkdir -p $(OPENSSH)
+	cd $(OPENSSH) && apt-get download -qq -o APT::Sandbox::User=root openssh-server libfaketime \
+		$$(apt-get install --simulate --no-install-recommends openssh-server | awk '/^Inst lib/ { print $$2 }')
+	cd $(OPENSSH) && for package in *.deb; do dpkg-deb --extract $$package . && rm $$package; done
+	@touch $@
 
 .PHONY: failover
 failover: $(VENV)/.installed-failover

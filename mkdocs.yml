@@ -61,6 +61,7 @@ nav:
       - ownership.md
       - verification.md
       - performance.md
+      - benchmarking.md
   - Project:
       - CONTRIBUTING.md
       - SECURITY.md

@@ -13,6 +13,8 @@ from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.bench.addresses import free_addresses
 from rapid.bench.meter import Moment, measure
 from rapid.bench.network import Direction, Network
+from rapid.bench.store import HostRecord
+from rapid.errors import RapidError
 
 AT_ONCE = 8
 """The number of processes that start concurrently on a machine. More would only queue for the processors."""
@@ -20,14 +22,25 @@ _PORT = 7400
 """The port of every process when each has its own network namespace."""
 
 
+class HostError(RapidError):
+    """A host of the inventory is unusable. The message names the host and the cause."""
+
+
 class Deployment(Protocol):
     """The processes of one run. All times, including those in reports, are on this process's clock."""
 
-    fleet: Fleet
     data: Path
     """The data directory of a server."""
     at_once: int
     """The number of processes that may start concurrently."""
+
+    @property
+    def fleet(self) -> Fleet:
+        """The processes and their reports."""
+
+    @property
+    def hosts(self) -> Sequence[HostRecord]:
+        """The inventory's hosts with their clocks, complete once the run has ended."""
 
     def allocate(self, count: int) -> list[str]:
         """Return addresses for this many processes. The address determines where a process runs."""
@@ -61,6 +74,7 @@ class LocalDeployment:
     """
 
     at_once = AT_ONCE
+    hosts = ()
 
     def __init__(self, fleet: Fleet, data: Path, network: Network | None, source: Path | None) -> None:
         self.fleet = fleet

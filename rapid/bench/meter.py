@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -103,6 +104,15 @@ def machine_busy() -> float:
     values = Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:9]
     user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, values)
     return _seconds(user + nice + system + irq + softirq + steal)
+
+
+def processor_name() -> str:
+    """Return the model of this machine's processors, or only their architecture if Linux names none."""
+    for line in Path("/proc/cpuinfo").read_text().splitlines():
+        name, _, value = line.partition(":")
+        if name.strip() == "model name":
+            return value.strip()
+    return platform.machine()
 
 
 def _seconds(ticks: int) -> float:

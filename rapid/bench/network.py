@@ -79,7 +79,7 @@ class Network:
 
     def __enter__(self) -> Self:
         with ExitStack() as namespaces:
-            self._router = namespaces.enter_context(closing(Namespace()))
+            self.router = namespaces.enter_context(closing(Namespace()))
             self.hosts = [
                 namespaces.enter_context(closing(Host(number))) for number in range(1, self._count + 1)
             ]
@@ -99,7 +99,7 @@ class Network:
         table = f"table inet faults {{\nchain forward {{\n{chain}\n}}\n}}\n"
         # one transaction; the first line makes sure that there is something to delete
         text = "table inet faults {\n}\ndelete table inet faults\n" + table
-        _run(self._router, "nft", "-f", "-", text=text)
+        _run(self.router, "nft", "-f", "-", text=text)
 
     def heal(self) -> None:
         """Drop no more packets."""
@@ -107,12 +107,12 @@ class Network:
 
     def dropped(self) -> int:
         """Return the number of packets that the current rules have dropped."""
-        listed = json.loads(_run(self._router, "nft", "-j", "list", "table", "inet", "faults"))
+        listed = json.loads(_run(self.router, "nft", "-j", "list", "table", "inet", "faults"))
         rules = [item["rule"]["expr"] for item in listed["nftables"] if "rule" in item]
         return sum(int(term["counter"]["packets"]) for terms in rules for term in terms if "counter" in term)
 
     def _connect(self) -> None:
-        with self._router.entered():
+        with self.router.entered():
             Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         links = "".join(
             f"link add {host.link} type veth peer name eth0 netns {host.path}\n"
@@ -121,7 +121,7 @@ class Network:
             f"route add {host.address} dev {host.link}\n"
             for host in self.hosts
         )
-        _run(self._router, "ip", "-batch", "-", text=links)
+        _run(self.router, "ip", "-batch", "-", text=links)
         for host in self.hosts:
             own = (
                 f"link set lo up\n"

@@ -9,11 +9,12 @@ from collections.abc import Iterable
 
 from rapid.agent.fleet import Overdue
 from rapid.bench import simulated
+from rapid.bench.deployment import HostError
 from rapid.bench.experiments import EXPERIMENTS
 from rapid.bench.origin import Origin
 from rapid.bench.peers import named
 from rapid.bench.progress import Progress
-from rapid.bench.store import FAILED, INTERRUPTED, MISSING, OK, Plan, Store
+from rapid.bench.store import FAILED, INTERRUPTED, MISSING, OK, SPOILED, Plan, Store
 from rapid.bench.testbed import Testbed
 from rapid.bench.trial import Trial
 from rapid.errors import RapidError
@@ -110,13 +111,15 @@ def _measure(
         if trial is None:
             store.end(run, outcome, problem)
         else:
-            store.end(run, outcome, problem, trial.processes(), trial.moments)
+            store.end(run, outcome, problem, trial.processes(), trial.moments, trial.deployment.hosts)
         return outcome, problem
 
     try:
         asyncio.run(run_trial())
     except Overdue as overdue:
         return end(FAILED, str(overdue))
+    except HostError as problem:
+        return end(SPOILED, "; ".join(str(problem).splitlines()))
     except BaseException as error:
         end(INTERRUPTED, repr(error))
         raise

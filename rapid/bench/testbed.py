@@ -6,11 +6,14 @@ import sys
 import tempfile
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import Protocol
 
 from rapid.agent.fleet import Fleet
+from rapid.bench.checkout import ROOT
+from rapid.bench.commit import Export
 from rapid.bench.deployment import Deployment, LocalDeployment
 from rapid.bench.namespaces import SHARED, leave_network
 from rapid.bench.network import Network, obstacle
@@ -23,8 +26,10 @@ class Testbed(Protocol):
     """Machines that have the package and the peers."""
 
     origin: Origin
-    missing: Mapping[str, str]
-    """The reason for each peer that cannot run here, by name."""
+
+    @property
+    def missing(self) -> Mapping[str, str]:
+        """The reason for each peer that cannot run here, by name."""
 
     @property
     def fault_obstacle(self) -> str | None:
@@ -36,7 +41,8 @@ class Testbed(Protocol):
     def deploy(self, label: str, count: int, *, faults: bool) -> AbstractAsyncContextManager[Deployment]:
         """Provide for one run of ``count`` processes, and end them all afterwards.
 
-        ``label`` names the run's logs. ``faults`` tells whether the run will drop packets.
+        ``label`` names the run's logs. ``faults`` tells whether the run will drop packets. Raises
+        HostError if a host fails.
         """
 
 
@@ -63,8 +69,27 @@ class LocalTestbed:
 
 
 @contextmanager
-def open_testbed(peers: Sequence[Peer]) -> Iterator[Testbed]:
-    """Build the peers, and move this process to a network of its own for good."""
+def open_testbed(
+    peers: Sequence[Peer],
+    inventory: Path | None = None,
+    export: Export | None = None,
+    logs: Path = Path("logs"),
+) -> Iterator[Testbed]:
+    """Build the peers, and set up the inventory's hosts, whose logs are fetched into ``logs`` at the end.
+
+    Without an inventory, this process moves to a network of its own for good. With ``export``, the members
+    of this package run that version.
+    """
+    if inventory is not None:
+        from rapid.bench.hosts.playbook import require_ansible
+
+        require_ansible()
+        from rapid.bench.hosts.testbed import open_hosts
+
+        source = export.source if export else ROOT
+        with open_hosts(inventory, peers, _origin(SHARED, export), source, logs) as hosts:
+            yield hosts
+        return
     with Progress(len(peers)) as progress:
         missing = build(peers, progress)
     # only builds need the internet; no thread may run yet, not even that of a progress bar
@@ -75,4 +100,9 @@ def open_testbed(peers: Sequence[Peer]) -> Iterator[Testbed]:
             " not create a network namespace; root may",
             file=sys.stderr,
         )
-    yield LocalTestbed(origin(network), missing)
+    yield LocalTestbed(_origin(network, export), missing, export.source if export else None)
+
+
+def _origin(network: str, export: Export | None) -> Origin:
+    own = origin(network)
+    return own if export is None else replace(own, code=export.commit, dirty=False, settings=export.settings)

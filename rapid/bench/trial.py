@@ -63,7 +63,7 @@ class Trial:
         self.limit = limit
         self.random = random.Random(seed)
         self.moments: list[Moment] = []
-        self._deployment = deployment
+        self.deployment = deployment
         self._progress = progress
         self._participants: list[Participant] = []
         self._seed = ""
@@ -94,6 +94,7 @@ class Trial:
                 participant.agent.process.pid,
                 tuple((view["t"], view["size"]) for view in participant.agent.views),
                 tuple(removals(participant.agent.views)),
+                self.deployment.host_of(participant.agent),
             )
             for participant in self._participants
         ]
@@ -101,7 +102,7 @@ class Trial:
     def measure(self, name: str, *, memory: bool = False) -> Moment:
         """Measure everything now, and store it as the moment ``name``."""
         running = [participant.agent for participant in self._participants if participant.killed is None]
-        moment = self._deployment.measure(name, running, memory=memory)
+        moment = self.deployment.measure(name, running, memory=memory)
         self.moments.append(moment)
         return moment
 
@@ -115,7 +116,7 @@ class Trial:
             self._faulty = self.random.choice(addresses[1:])
         for address in addresses:
             starting = [agent for agent in self.members if not agent.is_ready]
-            while len(starting) >= self._deployment.at_once:
+            while len(starting) >= self.deployment.at_once:
                 await self.until(lambda agent: agent.is_ready, starting[:1], "not ready")
                 starting = [agent for agent in starting if not agent.is_ready]
             await self.start(address, JOINER if self.members else FOUNDER)
@@ -125,7 +126,7 @@ class Trial:
         founder.release()
         await self.until(lambda agent: agent.size == 1, [founder], "no view of itself")
         self.measure("released")
-        self._postpone_moment(self._deployment.release(joiners))
+        self._postpone_moment(self.deployment.release(joiners))
         await self.agree(self.nodes)
         self.measure("formed")
 
@@ -144,11 +145,11 @@ class Trial:
 
     async def _prepare_addresses(self) -> list[str]:
         """Return the members' addresses, the founder's first. Start the server, if any, as the seed."""
-        addresses = self._deployment.allocate(self.nodes + self.peer.needs_server)
+        addresses = self.deployment.allocate(self.nodes + self.peer.needs_server)
         self._seed = addresses[0]
         if self.peer.needs_server:
             del addresses[0]
-            command = self.peer.server_command(self._seed, self._deployment.data, "--exit-with-stdin")
+            command = self.peer.server_command(self._seed, self.deployment.data, "--exit-with-stdin")
             server = await self._launch("server", SERVER, command, self._seed)
             await self.until(lambda agent: agent.is_ready, [server], "not ready")
         return addresses
@@ -178,12 +179,12 @@ class Trial:
     def drop(self, direction: Direction, percent: int = 100) -> None:
         """Drop this percentage of the faulty member's packets in one direction."""
         assert self._faulty is not None, "the cluster was formed with a faulty member"
-        self._deployment.drop(self._faulty, direction, percent)
+        self.deployment.drop(self._faulty, direction, percent)
 
     def heal(self) -> None:
         """Drop no more packets."""
         assert self._faulty is not None, "the cluster was formed with a faulty member"
-        self._deployment.heal(self._faulty)
+        self.deployment.heal(self._faulty)
 
     def kill(self, agents: Sequence[AgentProcess]) -> None:
         """Send SIGKILL to these members, at the last recorded moment."""
@@ -209,7 +210,7 @@ class Trial:
         """Wait until the condition holds for each of these members."""
         showing = asyncio.create_task(self._show_progress(condition, agents, missing))
         try:
-            await self._deployment.fleet.until_each(condition, agents, self.limit, missing)
+            await self.deployment.fleet.until_each(condition, agents, self.limit, missing)
         finally:
             showing.cancel()
 
@@ -222,13 +223,13 @@ class Trial:
 
     async def _launch(self, name: str, role: str, command: Sequence[str], address: str) -> AgentProcess:
         started = time.time()
-        agent = await self._deployment.launch(command, name, address, faulty=address == self._faulty)
+        agent = await self.deployment.launch(command, name, address, faulty=address == self._faulty)
         self._participants.append(Participant(agent, role, started))
         return agent
 
     def _end_together(self, agents: Sequence[AgentProcess], number: signal.Signals) -> None:
         now = time.time()
-        at = self._deployment.send(agents, number)
+        at = self.deployment.send(agents, number)
         self._mark_ended(agents, at or now)
         self._postpone_moment(at)
 

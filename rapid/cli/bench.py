@@ -5,19 +5,23 @@ from __future__ import annotations
 import argparse
 import signal
 import sys
+import tempfile
 from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 
 from rapid.agent.table import table
 from rapid.bench import calibration, comparison, matrix
 from rapid.bench import report as reports
+from rapid.bench.commit import export
 from rapid.bench.experiments import COLD, EXPERIMENTS, GROUPS
 from rapid.bench.peers import PEERS, Peer, named
 from rapid.bench.progress import followed
 from rapid.bench.runner import run_plans
 from rapid.bench.runs import Run, load
-from rapid.bench.store import FAILED, MISSING, Store
+from rapid.bench.store import FAILED, MISSING, SPOILED, Store
 from rapid.bench.testbed import open_testbed
 from rapid.errors import RapidError
 from rapid.simulation import Processors
@@ -28,12 +32,13 @@ FILE = Path("bench.sqlite")
 def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid bench``."""
     parser.description = (
-        "Benchmark clusters of real processes on this machine. The peers rapid and rapid-embedded work in any"
-        " installation; other libraries need a source checkout. Reports need the extra 'bench'."
+        "Benchmark clusters of real processes on this machine or on many. The peers of this package work in"
+        " any installation; other libraries need a source checkout. Reports and --inventory need the extra"
+        " 'bench'."
     )
     parser.epilog = (
         "Exit status: 0 when all runs succeeded, apart from libraries that could not be built; 1 when a run"
-        " failed, 2 for bad arguments, 130 when interrupted."
+        " failed or a host spoiled it, 2 for bad arguments or an unusable host, 130 when interrupted."
     )
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     _configure_run(
@@ -79,7 +84,7 @@ def run(args: argparse.Namespace) -> int:
     try:
         return action(args)
     except RapidError as problem:
-        print(f"rapid bench: {problem}", file=sys.stderr)
+        print(f"rapid bench: {problem}".replace("\nhost ", "\nrapid bench: host "), file=sys.stderr)
         return 2
 
 
@@ -122,6 +127,17 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
         help="sizes of additional simulated clusters, such as 100,1000,10000; for bootstrap and crash (none)",
     )
     add("--db", type=Path, default=FILE, metavar="FILE", help="the file to add the results to (%(default)s)")
+    add(
+        "--inventory",
+        type=Path,
+        metavar="FILE",
+        help="run on the hosts of this Ansible inventory, which need SSH and Python (this machine)",
+    )
+    add(
+        "--commit",
+        metavar="REVISION",
+        help="measure this version of the package, from its git checkout (the running version)",
+    )
     add(
         "--resume",
         action="store_true",
@@ -189,16 +205,26 @@ def _run(args: argparse.Namespace) -> int:
         )
     if args.period <= 0:
         raise RapidError(f"--period {args.period:g}: expected more than 0")
+    if args.commit is not None and args.simulated:
+        raise RapidError("--commit and --simulated do not combine: the simulator runs only this version")
     for number in (signal.SIGTERM, signal.SIGHUP):
         # handled like Ctrl-C, after which the current run is stored
         signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
-    with Store(args.db) as store, open_testbed(asked.peers) as testbed:
+    with ExitStack() as stack:
+        store = stack.enter_context(Store(args.db))
+        exported = None
+        if args.commit is not None:
+            exported = export(args.commit, Path(stack.enter_context(tempfile.TemporaryDirectory())))
+            peers = [replace(peer, version=exported.version) if peer.module else peer for peer in asked.peers]
+            asked = replace(asked, peers=peers)
+        logs = args.db.with_name(f"{args.db.stem}-logs")
+        testbed = stack.enter_context(open_testbed(asked.peers, args.inventory, exported, logs))
         session = store.session(testbed.origin)
         outcomes = run_plans(asked.plans(), asked.limit, testbed, store, session, resume=args.resume)
     print(", ".join(f"{count} {outcome}" for outcome, count in outcomes.items()), f"in {args.db}")
     for name, problem in testbed.missing.items():
         print(f"{MISSING}: {name}: {problem}", file=sys.stderr)
-    return 1 if FAILED in outcomes else 0
+    return 1 if FAILED in outcomes or SPOILED in outcomes else 0
 
 
 def _experiments(asked: Sequence[str], *, cold: bool) -> list[str]:

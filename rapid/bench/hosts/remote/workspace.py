@@ -1,0 +1,145 @@
+"""The benchmark's directory on a host: its creation, the software in it, and its removal."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tarfile
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+
+from rapid.bench.hosts.remote.packet_filter import remove_table
+
+_PREFIX = "rapid-bench-"
+_MARKER = "BENCHMARK_WORKSPACE"
+"""An environment variable of every process of the benchmark, by which orphans are found."""
+_RESERVE = 10_000_000
+"""With fewer free bytes, the disk counts as full."""
+
+
+class Workspace:
+    """A new directory below ``parent``, locked while this process lives.
+
+    Creating one removes those whose owners were killed before they could clean up.
+    """
+
+    def __init__(self, parent: Path) -> None:
+        for other in parent.glob(f"{_PREFIX}*"):
+            _remove_if_abandoned(other)
+        self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=parent)).resolve()
+        try:
+            self._lock = (self.path / "lock.new").open("w")
+            fcntl.flock(self._lock, fcntl.LOCK_EX)
+            (self.path / "lock.new").rename(self.path / "lock")
+            # Ansible logs in without sudo, and must reach the directory
+            if "SUDO_UID" in os.environ and os.geteuid() == 0:
+                os.chown(self.path, int(os.environ["SUDO_UID"]), -1)
+        except BaseException:
+            shutil.rmtree(self.path)
+            raise
+        self.software = self.path / "software"
+        self.logs = self.path / "logs"
+
+    def environment(self) -> dict[str, str]:
+        """Return the environment of a member, without variables that configure Python or an agent."""
+        kept = {
+            name: value for name, value in os.environ.items() if not name.startswith(("RAPID_", "PYTHON"))
+        }
+        path = f"{self.software}/java/bin:{os.environ.get('PATH', os.defpath)}"
+        return {**kept, _MARKER: str(self.path), "TMPDIR": str(self.path), "PATH": path}
+
+    def claim_table(self) -> str:
+        """Return the name of this workspace's nftables table, and note that it may exist from now on."""
+        (self.path / "filtering").touch()
+        return _table(self.path)
+
+    def release_table(self) -> None:
+        """Remove the nftables table, if one was claimed."""
+        _release_table(self.path)
+
+    def check_space(self, needed: int = 0) -> None:
+        """Raise OSError if the disk cannot take this many more bytes."""
+        free = shutil.disk_usage(self.path).free
+        if free < needed + _RESERVE:
+            raise OSError(
+                f"the disk is full: {self.path.parent} has {free / 1e6:.0f} MB free, and"
+                f" {(needed + _RESERVE) / 1e6:.0f} MB are needed; make room, or set rapid_directory"
+            )
+
+    def install(self, launchers: list[str], placeholder: str, modules: list[str]) -> None:
+        """Unpack the bundle, adapt its launchers to this directory, and check that the modules load."""
+        bundle = self.path / "bundle.tar.gz"
+        with tarfile.open(bundle) as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)
+            archive.extractall(self.software)
+        bundle.unlink()
+        for name in launchers:
+            launcher = self.software / name
+            launcher.write_text(launcher.read_text().replace(placeholder, str(self.software)))
+        for environment in (self.software / "venv", *self.software.glob("built/*/venv")):
+            _link_interpreter(environment)
+        python = str(self.software / "venv/bin/python")
+        variables = {**self.environment(), "PYTHONPATH": str(self.software / "source")}
+        # members must not compile at their start; a file that does not compile fails the import below
+        subprocess.run([python, "-m", "compileall", "-qq", self.software], env=variables, check=False)
+        for module in modules:
+            command = [python, "-P", "-c", f"import {module}"]
+            done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+            if done.returncode != 0:
+                cause = done.stderr.strip().rpartition("\n")[2] or f"status {done.returncode}"
+                raise OSError(f"cannot import {module}: {cause}")
+
+    def pack_logs(self) -> None:
+        """Write all logs to one archive. The software is deleted first, which makes room on a full disk."""
+        shutil.rmtree(self.software, ignore_errors=True)
+        with tarfile.open(self.path / "logs.tar.gz", "w:gz", compresslevel=1) as archive:
+            for file in sorted(self.logs.glob("*/*")):
+                archive.add(file, str(file.relative_to(self.logs)))
+
+    def remove(self) -> None:
+        """End the benchmark's processes, and remove its packet filter and this directory."""
+        _remove(self.path)
+
+
+def _link_interpreter(environment: Path) -> None:
+    """Complete a virtual environment without the module venv, which some systems package separately."""
+    interpreter = Path(sys.executable).resolve()
+    (environment / "bin").mkdir(parents=True, exist_ok=True)
+    (environment / "bin/python").symlink_to(interpreter)
+    settings = f"home = {interpreter.parent}\ninclude-system-site-packages = false\n"
+    (environment / "pyvenv.cfg").write_text(settings)
+
+
+def _table(path: Path) -> str:
+    return path.name.replace("-", "_")
+
+
+def _release_table(path: Path) -> None:
+    if (path / "filtering").exists():
+        remove_table(_table(path))
+        (path / "filtering").unlink()
+
+
+def _remove_if_abandoned(path: Path) -> None:
+    # a running benchmark holds its lock, and another user's directory is not ours to remove
+    with suppress(OSError), (path / "lock").open() as lock:
+        if not path.is_symlink() and os.fstat(lock.fileno()).st_uid == os.geteuid():
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            _remove(path.resolve())
+
+
+def _remove(path: Path) -> None:
+    marker = f"{_MARKER}={path}".encode()
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if marker in (process / "environ").read_bytes().split(b"\0"):
+                os.kill(int(process.name), signal.SIGKILL)
+    try:
+        _release_table(path)
+    finally:
+        shutil.rmtree(path)
