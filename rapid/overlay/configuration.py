@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Generator, Iterable
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import replace
 from functools import cached_property
-from itertools import filterfalse
+from itertools import accumulate, chain, filterfalse
+from operator import attrgetter, itemgetter
+from typing import TypeVar
 
 import xxhash
 
 from rapid.errors import ConfigurationError
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues, Value
-from rapid.overlay.cut import Cut, Removal, described, portions
+from rapid.overlay.cut import Cut, Removal, described
 from rapid.overlay.member import (
     LEVEL_KEY,
     PROTOCOL_LEVEL,
@@ -26,7 +28,9 @@ from rapid.overlay.member import (
     level_of,
     may_resume,
 )
-from rapid.overlay.rings import Ring, backward_ring, ring_keys, rings_in_steps, rings_of
+from rapid.overlay.pages import Page, Summary, make_pages
+from rapid.overlay.rings import Ring, backward_ring, change_rings, make_rings, ring_keys
+from rapid.overlay.steps import Work, complete
 
 NEIGHBOURHOODS = 1024
 """The number of endpoints whose observers and subjects are cached."""
@@ -37,6 +41,7 @@ SEATED_VOTERS = 3
 Neighbours = dict[Endpoint, tuple[Endpoint, ...]]
 Neighbour = Callable[[Ring, int, Endpoint], Endpoint | None]
 """A function that returns an endpoint's neighbour on a ring, given its key."""
+_T = TypeVar("_T")
 
 
 class ConfigurationDigest(Identifier):
@@ -61,8 +66,9 @@ class Configuration:
         cluster_id: ClusterId,
         version: int,
         rings: tuple[Ring, ...],
+        pages: list[Page],
         by_endpoint: dict[Endpoint, Member],
-        non_voters: int | None = None,
+        non_voters: int,
         values: AgreedValues = NO_VALUES,
         seats: tuple[Member, ...] = (),
     ) -> None:
@@ -73,9 +79,8 @@ class Configuration:
         self.seats = seats
         self.size: int = len(by_endpoint)
         self._by_endpoint = by_endpoint
-        self._non_voters = (
-            sum(not member.votes for member in by_endpoint.values()) if non_voters is None else non_voters
-        )
+        self._pages = pages
+        self._non_voters = non_voters
         self._observers: Neighbours = {}
         self._subjects: Neighbours = {}
 
@@ -98,7 +103,7 @@ class Configuration:
             if member.endpoint in by_endpoint:
                 raise ConfigurationError(f"two members at {member.endpoint}")
             by_endpoint[member.endpoint] = member
-        made = cls(cluster_id, version, rings_of(by_endpoint, k), by_endpoint, values=values, seats=seats)
+        made = complete(cls.in_steps(cluster_id, version, by_endpoint, k, values, seats))
         if by_endpoint and made.flaw is not None:
             raise ConfigurationError(made.flaw)
         return made
@@ -112,21 +117,19 @@ class Configuration:
         k: int,
         values: AgreedValues = NO_VALUES,
         seats: tuple[Member, ...] = (),
-    ) -> Generator[None, None, Configuration]:
-        """Build a configuration and its digest, yielding between short steps to keep the loop responsive.
+    ) -> Work[Configuration]:
+        """Build a configuration in steps. The caller checks :attr:`flaw`."""
+        rings = yield from make_rings(list(by_endpoint), k)
+        pages = yield from make_pages(rings[0], by_endpoint, _ALWAYS_NEEDED)
+        non_voters = len(by_endpoint) - sum(map(attrgetter("votes"), by_endpoint.values()))
+        return cls(cluster_id, version, rings, pages, by_endpoint, non_voters, values, seats)
 
-        The caller checks :attr:`flaw`.
+    def summarise(self, summary: Summary[_T]) -> Iterator[_T]:
+        """Apply a function to consecutive groups of the members, in ring-0 order.
+
+        The results are cached, and later configurations keep those of the groups that have not changed.
         """
-        rings = yield from rings_in_steps(by_endpoint, k)
-        made = cls(cluster_id, version, rings, by_endpoint, values=values, seats=seats)
-        content = xxhash.xxh3_128(made._digest_prefix())
-        for portion in portions(made.members):
-            yield
-            for member in portion:
-                content.update(described(member))
-        content.update(made._rest())
-        made.digest = ConfigurationDigest(content.digest())
-        return made
+        return map(itemgetter(summary), self._pages)
 
     @property
     def flaw(self) -> str | None:
@@ -139,7 +142,7 @@ class Configuration:
     def k(self) -> int:
         return len(self.rings)
 
-    @property
+    @cached_property
     def endpoints(self) -> tuple[Endpoint, ...]:
         """The members' endpoints, in ring-0 order."""
         return tuple(self.rings[0].endpoints)
@@ -147,24 +150,22 @@ class Configuration:
     @cached_property
     def members(self) -> tuple[Member, ...]:
         """The members, in ring-0 order."""
-        return tuple(self._by_endpoint[endpoint] for endpoint in self.rings[0].endpoints)
+        return concatenate(map(attrgetter("members"), self._pages))
 
     @cached_property
     def digest(self) -> ConfigurationDigest:
-        content = self._digest_prefix() + b"".join(map(described, self.members)) + self._rest()
-        return ConfigurationDigest(xxhash.xxh3_128_digest(content))
-
-    def _rest(self) -> bytes:
-        """Return the bytes of values and seats for the digest. They are empty below level 3."""
-        return self.values.digests + b"".join(b"seat" + described(seat) for seat in self.seats)
-
-    def _digest_prefix(self) -> bytes:
-        return self.cluster_id + self.version.to_bytes(8, "little")
+        # the version comes first, so all members are hashed again; their bytes are cached
+        content = xxhash.xxh3_128(self.cluster_id + self.version.to_bytes(8, "little"))
+        for part in self.summarise(_describe):
+            content.update(part)
+        # values and seats do not exist below level 3
+        content.update(self.values.digests + b"".join([b"seat" + described(seat) for seat in self.seats]))
+        return ConfigurationDigest(content.digest())
 
     @cached_property
     def level(self) -> int:
         """The highest protocol level that all members speak. Features of higher levels stay off."""
-        return min(map(level_of, self._by_endpoint.values()), default=PROTOCOL_LEVEL)
+        return min(self.summarise(_find_level))
 
     def level_conflict(self, joiner: Member) -> str | None:
         """Return the reason why the joiner's protocol level prevents it from joining, or None."""
@@ -219,30 +220,39 @@ class Configuration:
         """The voting members in ring-0 order, and then the seats."""
         if self.all_vote:
             return self.endpoints
-        return tuple(member.endpoint for member in (*self.members, *self.seats) if member.votes)
+        return (*chain.from_iterable(self.summarise(_index_voters)), *(seat.endpoint for seat in self.seats))
 
     @cached_property
-    def _voter_index(self) -> dict[Endpoint, int]:
-        return self._index if self.all_vote else {endpoint: at for at, endpoint in enumerate(self.voters)}
+    def first_voter(self) -> Endpoint:
+        """The voting member with the lowest node id, or else the first seat. Few joins change it."""
+        found = min(filter(None, self.summarise(_find_first_voter)), key=attrgetter("node_id"), default=None)
+        return (found or self.seats[0]).endpoint
 
     @cached_property
     def is_durable(self) -> bool:
         """Whether a majority of the voters may have state files, and so outlasts the end of all processes."""
-        durable = sum(may_resume(voter) for voter in (*self.members, *self.seats) if voter.votes)
-        return 2 * durable > self.voter_count
+        return 2 * (sum(self.summarise(_count_durable)) + _count_durable(self.seats)) > self.voter_count
+
+    @cached_property
+    def _voters_before(self) -> list[int]:
+        """The number of voters before each page."""
+        return [0, *accumulate(map(len, self.summarise(_index_voters)))]
 
     def voter_index(self, endpoint: Endpoint) -> int | None:
         """Return the member's index among the voters; None when it does not vote."""
-        return self._voter_index.get(endpoint)
+        number = self._locate(endpoint)
+        at: int | None = self._pages[number][_index_voters].get(endpoint)
+        if at is not None:
+            return self._voters_before[number] + at if number else at
+        for at, seat in enumerate(self.seats):
+            if seat.endpoint == endpoint:
+                return self.size - self._non_voters + at
+        return None
 
     def voting_subjects(self, endpoint: Endpoint) -> tuple[Endpoint, ...]:
         """Return the nearest preceding voter on each ring. These edges form an expander among the voters."""
-        nearest = []
-        for ring in self.rings:
-            at = ring.endpoints.index(endpoint)
-            before = (ring.endpoints[at - distance] for distance in range(1, self.size))
-            nearest.append(next(other for other in before if self.votes(other)))
-        return tuple(nearest)
+        places = zip(self.rings, ring_keys(endpoint, self.k), strict=True)
+        return tuple([next(filter(self.votes, ring.predecessors(key, endpoint))) for ring, key in places])
 
     def votes(self, endpoint: Endpoint) -> bool:
         """Return whether a member or a seat with this address votes."""
@@ -289,13 +299,21 @@ class Configuration:
         joined = [replace(member, votes=True) if member is first else member for member in cut.joined]
         return Cut.of(cut.removed, joined, updated.values(), cut.writes)
 
+    def _locate(self, endpoint: Endpoint) -> int:
+        """Return the index of the page that this endpoint belongs to."""
+        return self.rings[0].locate(ring_keys(endpoint, self.k)[0]) if len(self._pages) > 1 else 0
+
     @cached_property
-    def _index(self) -> dict[Endpoint, int]:
-        return {endpoint: at for at, endpoint in enumerate(self.rings[0].endpoints)}
+    def _members_before(self) -> list[int]:
+        """The number of members before each page."""
+        return [0, *accumulate(self.summarise(len))]
 
     def index(self, endpoint: Endpoint) -> int | None:
         """Return the member's index on ring 0, or None."""
-        return self._index.get(endpoint)
+        if endpoint not in self._by_endpoint:
+            return None
+        number = self._locate(endpoint)
+        return self._members_before[number] + self._pages[number].block.endpoints.index(endpoint)
 
     def member(self, endpoint: Endpoint) -> Member | None:
         return self._by_endpoint.get(endpoint)
@@ -305,7 +323,9 @@ class Configuration:
 
     def absent_from(self, other: Configuration) -> list[Endpoint]:
         """Return this configuration's endpoints that ``other`` lacks, in ring-0 order."""
-        return list(filterfalse(other._by_endpoint.__contains__, self.rings[0].endpoints))
+        shared = set(other.rings[0].blocks)
+        changed = [block.endpoints for block in filterfalse(shared.__contains__, self.rings[0].blocks)]
+        return list(filterfalse(other._by_endpoint.__contains__, chain.from_iterable(changed)))
 
     def includes(self, member: Member) -> bool:
         """Return whether a member has this endpoint and node id, whatever its metadata and vote."""
@@ -422,15 +442,20 @@ class Configuration:
         return tuple(seat for seat in (*new, *self.seats) if seat.endpoint not in taken)[:free]
 
     def apply(self, cut: Cut) -> Configuration:
-        """Return the next configuration, in O(K(N + d)) for a cut of d changes.
+        """Return the next configuration, which shares the unchanged parts of this one.
 
         Raises :class:`ConfigurationError` when the cut removes or updates a process that is not a member,
         joins an address that is held, leaves no voter, or has a write that does not apply; this configuration
         is unchanged either way.
         """
+        return complete(self.apply_in_steps(cut))
+
+    def apply_in_steps(self, cut: Cut) -> Work[Configuration]:
+        """Compute the next configuration like :meth:`apply`, in steps."""
         if problem := self.problem(cut):
             raise ConfigurationError(f"version {self.version} of cluster {self.cluster_id}: {problem}")
-        by_endpoint, non_voters = dict(self._by_endpoint), self._non_voters
+        yield cut.size
+        by_endpoint, non_voters = self._by_endpoint.copy(), self._non_voters
         for removal in cut.removed:
             non_voters -= not by_endpoint.pop(removal.endpoint).votes
         for member in cut.joined:
@@ -439,13 +464,24 @@ class Configuration:
         for member in cut.updated:
             non_voters += by_endpoint[member.endpoint].votes - member.votes
             by_endpoint[member.endpoint] = member
-        removed = _keys_by_ring([removal.endpoint for removal in cut.removed], self.k)
-        joined = _keys_by_ring([member.endpoint for member in cut.joined], self.k)
-        rings = tuple(
-            ring.changed(fewer, more) for ring, fewer, more in zip(self.rings, removed, joined, strict=True)
-        )
         values, seats = self.values.apply(cut.writes), self._seats_after(cut)
-        return Configuration(self.cluster_id, self.version + 1, rings, by_endpoint, non_voters, values, seats)
+        yield cut.size
+        removed = [removal.endpoint for removal in cut.removed]
+        joined = [member.endpoint for member in cut.joined]
+        if len(removed) + len(joined) > len(by_endpoint) // 2:  # sorting anew is faster
+            rings = yield from make_rings(list(by_endpoint), self.k)
+        elif removed or joined:
+            rings = yield from change_rings(self.rings, removed, joined)
+        else:
+            rings = self.rings
+        updated = {self._locate(member.endpoint) for member in cut.updated}
+        known = [page for number, page in enumerate(self._pages) if number not in updated]
+        # the summaries that were used for this configuration will be used for the next, so compute them here
+        summaries = list(dict.fromkeys((*_ALWAYS_NEEDED, *self._pages[0])))
+        pages = yield from make_pages(rings[0], by_endpoint, summaries, known)
+        return Configuration(
+            self.cluster_id, self.version + 1, rings, pages, by_endpoint, non_voters, values, seats
+        )
 
     def __repr__(self) -> str:
         return f"Configuration({self.cluster_id}, version={self.version}, size={self.size})"
@@ -457,9 +493,35 @@ def _as_seat(voter: Member) -> Member:
     return Member(voter.endpoint, voter.node_id, stated)
 
 
-def _keys_by_ring(endpoints: list[Endpoint], k: int) -> list[list[tuple[int, Endpoint]]]:
-    """Return, for each ring, the (key, endpoint) pairs of these endpoints."""
-    if not endpoints:
-        return [[] for _ in range(k)]
-    columns = zip(*(ring_keys(endpoint, k) for endpoint in endpoints), strict=True)
-    return [list(zip(keys, endpoints, strict=True)) for keys in columns]
+def concatenate(groups: Iterable[tuple[Member, ...]]) -> tuple[Member, ...]:
+    """Return the members of all groups in one tuple."""
+    members: list[Member] = []
+    for group in groups:
+        members += group
+    return tuple(members)
+
+
+# -- summaries of pages
+
+
+def _describe(members: tuple[Member, ...]) -> bytes:
+    return b"".join(map(described, members))
+
+
+def _find_level(members: tuple[Member, ...]) -> int:
+    return min(map(level_of, members), default=PROTOCOL_LEVEL)
+
+
+def _index_voters(members: tuple[Member, ...]) -> dict[Endpoint, int]:
+    return {voter: at for at, voter in enumerate([member.endpoint for member in members if member.votes])}
+
+
+def _find_first_voter(members: tuple[Member, ...]) -> Member | None:
+    return min([member for member in members if member.votes], key=attrgetter("node_id"), default=None)
+
+
+def _count_durable(members: tuple[Member, ...]) -> int:
+    return sum([may_resume(member) for member in members if member.votes])
+
+
+_ALWAYS_NEEDED = (_describe, _find_level, _index_voters)

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping
+from dataclasses import field
+from operator import attrgetter
 
 import xxhash
 
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.member import Endpoint, Identifier, Member, Metadata, NodeId
+from rapid.overlay.steps import AT_ONCE, Work, complete, portions
+from rapid.records import dataclass
 
-AT_ONCE = 8192
-"""The number of members and metadata entries hashed in one step of a digest, about 20 ms."""
 _UNKNOWN: Mapping[str, str] = Metadata()
+_REMOVAL_ORDER = attrgetter("endpoint", "node_id", "left")
+_MEMBER_ORDER = attrgetter("endpoint", "node_id")
 
 
 class CutDigest(Identifier):
@@ -67,13 +70,7 @@ class Cut:
         writes: Iterable[Value] = (),
     ) -> Cut:
         """Return the canonical cut of these changes."""
-        steps = cls.in_steps(removed, joined, updated, writes)
-        while True:
-            try:
-                next(steps)
-            except StopIteration as done:
-                made: Cut = done.value
-                return made
+        return complete(cls.in_steps(removed, joined, updated, writes))
 
     @classmethod
     def in_steps(
@@ -82,23 +79,22 @@ class Cut:
         joined: Iterable[Member],
         updated: Iterable[Member] = (),
         writes: Iterable[Value] = (),
-    ) -> Generator[None, None, Cut]:
-        """Build a cut like :meth:`of`, yielding between short steps to keep the loop responsive."""
-        ordered_removed = tuple(sorted(removed, key=lambda r: (r.endpoint, r.node_id, r.left)))
-        ordered_joined = tuple(sorted(joined, key=lambda m: (m.endpoint, m.node_id)))
+    ) -> Work[Cut]:
+        """Build a cut like :meth:`of`, in steps."""
         content = xxhash.xxh3_128()
-        for removal in ordered_removed:
-            content.update(b"-left" if removal.left else b"-fail")
-            content.update(described(Member(removal.endpoint, removal.node_id)))
-        for members in portions(ordered_joined):
-            yield
-            for member in members:
-                content.update(b"+join" + described(member))
-        ordered_updated = tuple(sorted(updated, key=lambda m: (m.endpoint, m.node_id)))
-        for members in portions(ordered_updated):
-            yield
-            for member in members:
-                content.update(b"=update" + described(member))
+        ordered_removed = tuple(sorted(removed, key=_REMOVAL_ORDER))
+        for removals in portions(ordered_removed):
+            for removal in removals:
+                content.update(b"-left" if removal.left else b"-fail")
+                content.update(described(Member(removal.endpoint, removal.node_id)))
+            yield 4 * len(removals)
+        ordered_joined, ordered_updated = _sort_members(joined), _sort_members(updated)
+        for mark, ordered in ((b"+join", ordered_joined), (b"=update", ordered_updated)):
+            if ordered:
+                yield len(ordered)
+            for members in portions(ordered):
+                content.update(mark + mark.join(map(described, members)))
+                yield sum([2 + len(member.metadata) for member in members])
         ordered_writes = tuple(sorted(writes, key=lambda write: (write.name, write.digest)))
         for write in ordered_writes:
             content.update(b"$write" + write.digest)
@@ -113,24 +109,26 @@ class Cut:
 
 def described(member: Member) -> bytes:
     """Encode a member for hashing. The encoding is unambiguous, also for a sequence of members."""
-    host = member.endpoint.host.encode()
-    parts = [
-        b"%d:%b:%d:%d:%b" % (len(host), host, member.endpoint.port, len(member.metadata), member.node_id)
-    ]
+    (name, port), metadata = member.endpoint, member.metadata
+    host = name.encode()
+    head = b"%d:%b:%d:%d:%b" % (len(host), host, port, len(metadata), member.node_id)
     if not member.votes:
-        parts.append(b"~")
-    for key, value in member.metadata.items():
+        head += b"~"
+    if not metadata:
+        return head
+    parts = [head]
+    for key, value in metadata.items():
         raw_key, raw_value = key.encode(), value.encode()
         parts.append(b"%d:%b:%d:%b" % (len(raw_key), raw_key, len(raw_value), raw_value))
     return b"".join(parts)
 
 
-def portions(members: Sequence[Member]) -> Iterator[Sequence[Member]]:
-    """Split the members into groups that take about the same time to hash."""
-    start, room = 0, AT_ONCE
-    for number, member in enumerate(members):
-        if room <= 0:
-            yield members[start:number]
-            start, room = number, AT_ONCE
-        room -= 1 + len(member.metadata)
-    yield members[start:]
+def _sort_members(members: Iterable[Member]) -> tuple[Member, ...]:
+    """Sort members by endpoint and node id."""
+    ordered = list(members)
+    if len(ordered) > AT_ONCE:
+        # plain keys compare several times faster than nested tuples, and leave the last sort a single pass
+        ordered.sort(key=attrgetter("endpoint.port"))
+        ordered.sort(key=attrgetter("endpoint.host"))
+    ordered.sort(key=_MEMBER_ORDER)
+    return tuple(ordered)

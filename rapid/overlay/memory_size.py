@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import chain
+
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Member
@@ -25,7 +28,7 @@ def of_joiner(member: Member) -> int:
 
 
 def of_cut(cut: Cut) -> int:
-    metadata = sum(map(of_metadata, (*cut.joined, *cut.updated)))
+    metadata = _of_all_metadata((*cut.joined, *cut.updated))
     return CHANGE * (1 + cut.size) + metadata + sum(map(of_value, cut.writes))
 
 
@@ -37,6 +40,18 @@ def of_value(value: Value) -> int:
 def of_member(member: Member, k: int = 0) -> int:
     """Return the size of a member in a configuration of ``k`` rings."""
     return CHANGE + PLACE * k + of_metadata(member)
+
+
+def of_members(members: Sequence[Member], k: int = 0) -> int:
+    """Return the sum of :func:`of_member` over these members."""
+    return (CHANGE + PLACE * k) * len(members) + _of_all_metadata(members)
+
+
+def _of_all_metadata(members: Sequence[Member]) -> int:
+    mappings = [member.metadata for member in members if member.metadata]
+    texts = [*chain.from_iterable(mappings), *chain.from_iterable([one.values() for one in mappings])]
+    text = sum(map(len if all(map(str.isascii, texts)) else _of_text, texts))
+    return METADATA * len(mappings) + ENTRY * (len(texts) // 2) + text
 
 
 def of_metadata(member: Member) -> int:

@@ -3,28 +3,26 @@
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left
-from collections.abc import Generator, Iterable, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
+from itertools import chain, repeat
 from struct import pack
 
 from xxhash import xxh64_intdigest
 
 from rapid.overlay.member import Endpoint
+from rapid.overlay.steps import AT_ONCE, Work, complete
 
 BACKWARD_LIMIT = 32
 """The largest cluster that :func:`backward_ring` examines. Beyond it, the chance of needing one is below
 1e-12."""
-FEW = 4
-"""If more than one in this many members changes, it is faster to sort the ring again."""
+BLOCK = 32
+"""The number of endpoints in a new block. A block is split when it has twice as many."""
+SPARSE = 8
+"""A ring is divided anew when its blocks average less than one in this many of :data:`BLOCK` endpoints."""
 _HALF = 1 << 63
 _MASK = (1 << 64) - 1
-
-
-def unremembered_keys(endpoint: Endpoint, k: int) -> tuple[int, ...]:
-    """Compute :func:`ring_keys` without the cache."""
-    parts = zip(_host_parts(endpoint.host, k), _port_parts(endpoint.port, k), strict=True)
-    return tuple([(host + port + _HALF & _MASK) - _HALF for host, port in parts])
 
 
 @lru_cache(maxsize=1 << 15)
@@ -34,7 +32,8 @@ def ring_keys(endpoint: Endpoint, k: int) -> tuple[int, ...]:
     ``XXH64(host, seed=ring) * 31 + XXH64(port as int32 little-endian, seed=ring)``, wrapped: the
     order of the protocol's first implementation, so that rings can be compared with it.
     """
-    return unremembered_keys(endpoint, k)
+    parts = zip(_host_parts(endpoint.host, k), _port_parts(endpoint.port, k), strict=True)
+    return tuple([(host + port + _HALF & _MASK) - _HALF for host, port in parts])
 
 
 # many members share a port or a host, so the two parts of a key are cached separately
@@ -50,85 +49,185 @@ def _port_parts(port: int, k: int) -> tuple[int, ...]:
     return tuple([xxh64_intdigest(number, ring) for ring in range(k)])
 
 
-class Ring:
-    """One immutable ring: keys in ascending order and the endpoint at each; ties by endpoint."""
+def key_columns(endpoints: Sequence[Endpoint], k: int) -> Iterator[Sequence[int]]:
+    """Yield the keys of these endpoints for one ring after the other.
+
+    For many endpoints this is several times faster than :func:`ring_keys`, and does not fill its cache.
+    """
+    if len(endpoints) <= AT_ONCE:
+        rows = [ring_keys(endpoint, k) for endpoint in endpoints]
+        yield from zip(*rows, strict=True) if rows else repeat((), k)
+        return
+    hosts = [endpoint.host.encode() for endpoint in endpoints]
+    ports = [endpoint.port for endpoint in endpoints]
+    packed = {port: pack("<i", port) for port in dict.fromkeys(ports)}
+    for ring in range(k):
+        port_parts = {port: xxh64_intdigest(number, ring) for port, number in packed.items()}
+        parts = zip(
+            map(xxh64_intdigest, hosts, repeat(ring)), map(port_parts.__getitem__, ports), strict=True
+        )
+        # reading the same bytes as signed numbers wraps them
+        yield array("q", array("Q", [31 * host + port & _MASK for host, port in parts]).tobytes())
+
+
+class Block:
+    """A stretch of a ring: keys in ascending order and the endpoint at each; ties by endpoint."""
 
     __slots__ = ("endpoints", "keys")
 
     def __init__(self, keys: array[int], endpoints: list[Endpoint]) -> None:
         self.keys = keys
-        self.endpoints: Sequence[Endpoint] = endpoints
+        self.endpoints = endpoints
 
     def place(self, key: int, endpoint: Endpoint) -> int:
         """Return the endpoint's index, or the index at which it would be inserted."""
-        keys, endpoints = self.keys, self.endpoints
+        keys = self.keys
         at = bisect_left(keys, key)
-        while at < len(keys) and keys[at] == key and endpoints[at] < endpoint:
-            at += 1
+        if at < len(keys) and keys[at] == key and self.endpoints[at] < endpoint:
+            return bisect_left(self.endpoints, endpoint, at, bisect_right(keys, key, at))
         return at
+
+    def split(self) -> list[Block]:
+        """Divide this block into blocks of about :data:`BLOCK` endpoints. Equal keys stay together."""
+        keys, blocks, start = self.keys, [], 0
+        while len(keys) - start >= 2 * BLOCK:
+            end = bisect_right(keys, keys[start + BLOCK - 1], start)
+            if end == len(keys):
+                break
+            blocks.append(Block(keys[start:end], self.endpoints[start:end]))
+            start = end
+        return [*blocks, Block(keys[start:], self.endpoints[start:])] if blocks else [self]
+
+
+class Ring:
+    """One immutable ring, in blocks. A changed ring shares the unchanged blocks with its predecessor.
+
+    Only an empty ring has an empty block. ``bounds`` has the lowest possible key of each block but the first.
+    """
+
+    __slots__ = ("blocks", "bounds", "size")
+
+    def __init__(self, blocks: list[Block], bounds: list[int], size: int) -> None:
+        self.blocks = blocks
+        self.bounds = bounds
+        self.size = size
+
+    @classmethod
+    def of(cls, keys: array[int], endpoints: list[Endpoint]) -> Ring:
+        """Build a ring from keys in ascending order and the endpoint at each."""
+        blocks = Block(keys, endpoints).split()
+        return cls(blocks, [block.keys[0] for block in blocks[1:]], len(keys))
+
+    @property
+    def keys(self) -> array[int]:
+        """A copy of all keys."""
+        return array("q", b"".join([block.keys for block in self.blocks]))
+
+    @property
+    def endpoints(self) -> list[Endpoint]:
+        """A copy of all endpoints."""
+        endpoints: list[Endpoint] = []
+        for block in self.blocks:
+            endpoints += block.endpoints
+        return endpoints
+
+    def locate(self, key: int) -> int:
+        """Return the index of the block that this key belongs to."""
+        return bisect_right(self.bounds, key)
 
     def successor(self, key: int, endpoint: Endpoint) -> Endpoint | None:
         """Return the next endpoint on the ring, or None if there is no other."""
-        endpoints = self.endpoints
-        at = self.place(key, endpoint)
+        number = bisect_right(self.bounds, key)
+        block = self.blocks[number]
+        at, endpoints = block.place(key, endpoint), block.endpoints
         if at < len(endpoints) and endpoints[at] == endpoint:
             at += 1
-        found = endpoints[at % len(endpoints)] if endpoints else None
-        return None if found == endpoint else found
+        if at == len(endpoints):
+            at, endpoints = 0, self.blocks[(number + 1) % len(self.blocks)].endpoints
+        return endpoints[at] if endpoints and endpoints[at] != endpoint else None
 
     def predecessor(self, key: int, endpoint: Endpoint) -> Endpoint | None:
         """Return the previous endpoint on the ring, or None if there is no other."""
-        endpoints = self.endpoints
-        found = endpoints[self.place(key, endpoint) - 1] if endpoints else None
-        return None if found == endpoint else found
+        number = bisect_right(self.bounds, key)
+        block = self.blocks[number]
+        at = block.place(key, endpoint)
+        endpoints = block.endpoints if at else self.blocks[number - 1].endpoints
+        return endpoints[at - 1] if endpoints and endpoints[at - 1] != endpoint else None
 
-    def changed(self, removed: Sequence[tuple[int, Endpoint]], added: Sequence[tuple[int, Endpoint]]) -> Ring:
+    def predecessors(self, key: int, endpoint: Endpoint) -> Iterator[Endpoint]:
+        """Iterate over the other endpoints, backwards from this one, which must be on the ring."""
+        number = bisect_right(self.bounds, key)
+        own = self.blocks[number]
+        at = own.place(key, endpoint)
+        others = (self.blocks[number - back].endpoints for back in range(1, len(self.blocks)))
+        stretches = chain([own.endpoints[:at]], others, [own.endpoints[at + 1 :]])
+        return chain.from_iterable(map(reversed, stretches))
+
+    def changed(self, removed: Iterable[tuple[int, Endpoint]], added: Iterable[tuple[int, Endpoint]]) -> Ring:
         """Return a ring without ``removed``, which must be on this one, and with ``added``.
 
-        Both are (key, endpoint) pairs; an endpoint in both stays. With many changes the ring is sorted again.
-        Otherwise the slices between the changes are copied.
+        Both are (key, endpoint) pairs; an endpoint in both stays. Only the blocks that change are copied.
         """
-        if FEW * (len(removed) + len(added)) > len(self.keys):
-            return self._resort(removed, added)
-        keys: array[int] = array("q")
-        endpoints: list[Endpoint] = []
-        copied = 0
-        edits = [(key, endpoint, False) for key, endpoint in removed]
-        edits += [(key, endpoint, True) for key, endpoint in added]
-        for key, endpoint, joins in sorted(edits):
-            at = self.place(key, endpoint)
-            keys += self.keys[copied:at]
-            endpoints += self.endpoints[copied:at]
-            if joins:
-                keys.append(key)
-                endpoints.append(endpoint)
-                # a removal at the same position may already have advanced the cursor
-                copied = max(copied, at)
-            else:
-                copied = at + 1
-        keys += self.keys[copied:]
-        endpoints += self.endpoints[copied:]
-        return Ring(keys, endpoints)
-
-    def _resort(self, removed: Sequence[tuple[int, Endpoint]], added: Sequence[tuple[int, Endpoint]]) -> Ring:
-        gone = {endpoint for _, endpoint in removed}
-        kept = [at for at, endpoint in enumerate(self.endpoints) if endpoint not in gone]
-        keys = [self.keys[at] for at in kept]
-        keys += [key for key, _ in added]
-        endpoints = [self.endpoints[at] for at in kept]
-        endpoints += [endpoint for _, endpoint in added]
-        return _ring_of(keys, endpoints)
+        blocks, bounds, size = self.blocks[:], self.bounds, self.size
+        copied: dict[int, Block] = {}
+        for edits, adds in ((removed, False), (added, True)):
+            for key, endpoint in edits:
+                number = bisect_right(bounds, key)
+                block = copied.get(number)
+                if block is None:
+                    block = copied[number] = Block(blocks[number].keys[:], blocks[number].endpoints[:])
+                    blocks[number] = block
+                at = block.place(key, endpoint)
+                if adds:
+                    block.keys.insert(at, key)
+                    block.endpoints.insert(at, endpoint)
+                    size += 1
+                else:
+                    del block.keys[at], block.endpoints[at]
+                    size -= 1
+        uneven = [number for number, block in copied.items() if not 0 < len(block.keys) < 2 * BLOCK]
+        if uneven:
+            bounds = bounds[:]
+            for number in sorted(uneven, reverse=True):
+                if blocks[number].keys:
+                    blocks[number : number + 1] = parts = blocks[number].split()
+                    bounds[number:number] = [part.keys[0] for part in parts[1:]]
+                elif bounds:
+                    del blocks[number], bounds[max(number - 1, 0)]
+        ring = Ring(blocks, bounds, size)
+        return Ring.of(ring.keys, ring.endpoints) if SPARSE * size < BLOCK * len(bounds) else ring
 
 
 def rings_of(endpoints: Iterable[Endpoint], k: int) -> tuple[Ring, ...]:
     """Return the K rings of these endpoints."""
-    ordered = sorted(endpoints)
-    keys_by_member = [ring_keys(endpoint, k) for endpoint in ordered]
+    return complete(make_rings(list(endpoints), k))
+
+
+def make_rings(endpoints: Sequence[Endpoint], k: int) -> Work[tuple[Ring, ...]]:
+    """Build the K rings of these endpoints."""
     rings = []
-    for keys in zip(*keys_by_member, strict=True) if ordered else [()] * k:
-        places = sorted(range(len(keys)), key=keys.__getitem__)  # stable: equal keys stay by endpoint
-        rings.append(Ring(array("q", [keys[at] for at in places]), [ordered[at] for at in places]))
+    for column in key_columns(endpoints, k):
+        yield len(endpoints) // 2
+        keys = list(column)
+        places = sorted(range(len(keys)), key=keys.__getitem__)
+        ordered, keys = [endpoints[at] for at in places], [keys[at] for at in places]
+        if len(set(keys)) < len(keys):  # collisions are very rare unless they are crafted
+            ordered = [endpoint for _, endpoint in sorted(zip(keys, ordered, strict=True))]
+        rings.append(Ring.of(array("q", keys), ordered))
+        yield len(endpoints)
     return tuple(rings)
+
+
+def change_rings(
+    rings: Sequence[Ring], removed: Sequence[Endpoint], added: Sequence[Endpoint]
+) -> Work[tuple[Ring, ...]]:
+    """Return the rings without ``removed``, which must be on them, and with ``added``."""
+    changed = []
+    k = len(rings)
+    for ring, fewer, more in zip(rings, key_columns(removed, k), key_columns(added, k), strict=True):
+        changed.append(ring.changed(zip(fewer, removed, strict=True), zip(more, added, strict=True)))
+        yield 2 * (len(removed) + len(added))
+    return tuple(changed)
 
 
 def backward_ring(rings: Sequence[Ring]) -> int | None:
@@ -138,14 +237,15 @@ def backward_ring(rings: Sequence[Ring]) -> int | None:
     so that member could never be removed. Reversing one ring gives each member two observers. All members
     compute the same ring.
     """
-    size = len(rings[0].endpoints)
+    size = rings[0].size
     if not 3 <= size <= BACKWARD_LIMIT or len(rings) < 2:
         return None
     after: dict[Endpoint, list[Endpoint]] = {endpoint: [] for endpoint in rings[0].endpoints}
     before: dict[Endpoint, list[Endpoint]] = {endpoint: [] for endpoint in rings[0].endpoints}
     for ring in rings:
-        for at, endpoint in enumerate(ring.endpoints):
-            follower = ring.endpoints[(at + 1) % size]
+        endpoints = ring.endpoints
+        for at, endpoint in enumerate(endpoints):
+            follower = endpoints[(at + 1) % size]
             after[endpoint].append(follower)
             before[follower].append(endpoint)
     if all(len(set(observers)) > 1 for observers in after.values()):
@@ -158,49 +258,3 @@ def backward_ring(rings: Sequence[Ring]) -> int | None:
         if all(len(observers) > 1 for observers in turned):
             return number
     return None
-
-
-KEYS_AT_ONCE = 8192
-"""The number of keys that one step of :func:`rings_in_steps` computes, about 15 ms."""
-
-
-def rings_in_steps(endpoints: Iterable[Endpoint], k: int) -> Generator[None, None, tuple[Ring, ...]]:
-    """Build rings like :func:`rings_of`, yielding between short steps. The longest sorts one ring."""
-    given = list(endpoints)
-    columns = [array("q") for _ in range(k)]
-    at_once = max(1, KEYS_AT_ONCE // k)
-    for start in range(0, len(given), at_once):
-        yield
-        keys = [unremembered_keys(endpoint, k) for endpoint in given[start : start + at_once]]
-        for column, more in zip(columns, zip(*keys, strict=True), strict=True):
-            column.extend(more)
-    rings = []
-    for column in columns:
-        yield
-        places = sorted(range(len(given)), key=column.__getitem__)
-        yield
-        rings.append(_ring_at(places, column, given))
-    return tuple(rings)
-
-
-def _ring_of(keys: Sequence[int], endpoints: Sequence[Endpoint]) -> Ring:
-    """Build a ring from parallel lists of keys and endpoints."""
-    return _ring_at(sorted(range(len(keys)), key=keys.__getitem__), keys, endpoints)
-
-
-def _ring_at(places: Sequence[int], keys: Sequence[int], endpoints: Sequence[Endpoint]) -> Ring:
-    """Build a ring from parallel lists and the indices that sort them by key."""
-    ring = Ring(array("q", [keys[at] for at in places]), ordered := [endpoints[at] for at in places])
-    _break_ties(ring.keys, ordered)
-    return ring
-
-
-def _break_ties(keys: array[int], endpoints: list[Endpoint]) -> None:
-    """Order endpoints with equal keys. Collisions are very rare unless they are crafted."""
-    if len(set(keys)) == len(keys):
-        return
-    start = 0
-    for end in range(1, len(keys) + 1):
-        if end == len(keys) or keys[end] != keys[start]:
-            endpoints[start:end] = sorted(endpoints[start:end])
-            start = end

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterator, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from rapid.errors import WireError
 from rapid.overlay import memory_size
@@ -16,6 +16,7 @@ from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import SEATED_VOTERS, Configuration, ConfigurationDigest
 from rapid.overlay.cut import Cut, CutDigest, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member
+from rapid.overlay.steps import Computation, Work
 from rapid.proto import rapid_pb2 as pb
 from rapid.proto import values, work
 from rapid.proto.codec import parsed, read_gossip, read_predecessors
@@ -137,12 +138,12 @@ class _WithMembers(Assembly):
 
     def _add(self, raw: Any) -> Steps:
         k = self.header.k or 0
-        for item in self._part(raw).members:
-            member = values.read_member(item)
-            if member.endpoint in self._members:
-                raise WireError(CONFIGURATION)
-            self._members[member.endpoint] = member
-            self.memory += memory_size.of_member(member, k)
+        members = list(map(values.read_member, self._part(raw).members))
+        expected = len(self._members) + len(members)
+        self._members.update({member.endpoint: member for member in members})
+        if len(self._members) < expected:
+            raise WireError(CONFIGURATION)
+        self.memory += memory_size.of_members(members, k)
         self._seats = values.bounded(self._seats + values.read_seats(self._part(raw)), SEATED_VOTERS)
         self._values += self._read_values(self._part(raw).values)
         if max(len(self._members), len(self._values)) > MEMBERS_LIMIT:
@@ -156,13 +157,12 @@ class _WithMembers(Assembly):
             raise WireError(CONFIGURATION)
         self._value_reader.close()
         k, agreed = self.header.k or 0, values.checked_values(self._values)
-        steps = _SilentSteps(
+        configuration = yield from _run(
             Configuration.in_steps(cluster_id, version, self._members, k, agreed, self._seats)
         )
-        yield from steps
-        if steps.result.digest != self._digest or steps.result.flaw:
+        if configuration.digest != self._digest or configuration.flaw:
             raise WireError(CONFIGURATION)
-        yield [self._message(steps.result)]
+        yield [self._message(configuration)]
 
 
 class _Snapshot(_WithMembers):
@@ -219,7 +219,7 @@ class _WithCuts(Assembly):
             self._joined += joined
             self._updated += updated
             self._writes += self._read_values(item.writes)
-            members = sum(map(memory_size.of_member, (*joined, *updated)))
+            members = memory_size.of_members(joined + updated)
             self.memory += memory_size.CHANGE * (len(removed) + 1) + members
             if (
                 max(len(self._removed), len(self._joined), len(self._updated), len(self._writes))
@@ -229,9 +229,8 @@ class _WithCuts(Assembly):
             self._open = item.more
             if not item.more:
                 self._value_reader.close()
-                steps = _SilentSteps(Cut.in_steps(self._removed, self._joined, self._updated, self._writes))
-                yield from steps
-                self._cuts.append(steps.result)
+                cut = yield from _run(Cut.in_steps(self._removed, self._joined, self._updated, self._writes))
+                self._cuts.append(cut)
                 self._removed, self._joined, self._updated, self._writes = [], [], [], []
                 self._closed_memory = self.memory
         yield []
@@ -314,24 +313,12 @@ class _GossipBatch(_WithCuts):
         yield []
 
 
-class _SilentSteps(Generic[_T]):
-    """Runs steps that yield no messages, and keeps their result in ``result``."""
-
-    def __init__(self, steps: Generator[None, None, _T]) -> None:
-        self._steps = steps
-        self.result: _T
-
-    def __iter__(self) -> Iterator[list[Message]]:
-        self.result = yield from self._empty()
-
-    def _empty(self) -> Generator[list[Message], None, _T]:
-        while True:
-            try:
-                next(self._steps)
-            except StopIteration as done:
-                result: _T = done.value
-                return result
-            yield []
+def _run(steps: Work[_T]) -> Generator[list[Message], None, _T]:
+    """Run a computation in steps that yield no messages, and return its result."""
+    computation = Computation(steps)
+    while not computation.advance():
+        yield []
+    return computation.result
 
 
 _KINDS: dict[int, type[Assembly]] = {

@@ -4,41 +4,29 @@ from __future__ import annotations
 
 from rapid.consensus.statements import Promise
 from rapid.errors import WireError
-from rapid.overlay.member import Member
 from rapid.proto import rapid_pb2 as pb
 from rapid.proto import value_parts, values
 from rapid.proto.codec import UNREADABLE, read_snapshot
+from rapid.proto.members import encode_page
 from rapid.proto.values import CONFIGURATION, MESSAGE
 from rapid.protocol.durable import DurableState
 
 
-class ConfigurationEncoder:
-    """Encodes successive configurations, and each of their members once: most stay from one to the next."""
-
-    def __init__(self) -> None:
-        self._members: dict[Member, bytes] = {}
-
-    def encode(self, state: DurableState) -> bytes:
-        """Encode the configuration of a state, with its predecessors, as a ``Snapshot``."""
-        configuration, known = state.configuration, self._members
-        if configuration is None:
-            return b""
-        self._members = {member: known.get(member) or _encode(member) for member in configuration.members}
-        head = pb.Snapshot(
-            cluster_id=configuration.cluster_id,
-            version=configuration.version,
-            k=configuration.k,
-            digest=configuration.digest,
-            predecessors=state.predecessors,
-            values=value_parts.pack(configuration.values),
-            seats=map(values.member, configuration.seats),
-        )
-        return b"".join((head.SerializeToString(), *self._members.values()))
-
-
-def _encode(member: Member) -> bytes:
-    """Encode a snapshot with only this member. Protobuf reads several, one after the other, as one."""
-    return pb.Snapshot(members=[values.member(member)]).SerializeToString()
+def encode_configuration(state: DurableState) -> bytes:
+    """Encode the configuration of a state, with its predecessors, as a ``Snapshot``."""
+    configuration = state.configuration
+    if configuration is None:
+        return b""
+    head = pb.Snapshot(
+        cluster_id=configuration.cluster_id,
+        version=configuration.version,
+        k=configuration.k,
+        digest=configuration.digest,
+        predecessors=state.predecessors,
+        values=value_parts.pack(configuration.values),
+        seats=map(values.member, configuration.seats),
+    )
+    return b"".join((head.SerializeToString(), *configuration.summarise(encode_page)))
 
 
 def encode_agreement(state: DurableState, cluster_name: str) -> bytes:

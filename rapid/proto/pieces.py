@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from itertools import chain
+from operator import attrgetter
+from typing import Any, NamedTuple, TypeVar
 
 from rapid.consensus.statements import Accept, Prepare, Promise, Vote
 from rapid.detection.alert import Alert
@@ -17,6 +19,7 @@ from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint, Member
 from rapid.proto import rapid_pb2 as pb
 from rapid.proto import value_parts, values, work
+from rapid.proto.members import MEMBERS, encode_members
 from rapid.proto.value_parts import Part
 from rapid.protocol.messages import Cuts, Decided, GossipBatch, Message, NewClusterForced, Snapshot
 from rapid.protocol.recovery.lineage import PREDECESSORS_LIMIT
@@ -28,6 +31,8 @@ _CHANGE = 48
 _ENTRY = 16
 _ALERT = 64
 _STATEMENT = 64
+_GROUP = 32
+"""The number of members that are measured together, which is several times faster than one by one."""
 
 _Item = TypeVar("_Item")
 _Change = Removal | Member | Part
@@ -143,13 +148,17 @@ class _Fragment:
         return not (self.removed or self.joined or self.updated or self.writes)
 
     def packed(self) -> pb.Cut:
-        return pb.Cut(
-            removed=map(values.removal, self.removed),
-            joined=map(values.member, self.joined),
-            updated=map(values.member, self.updated),
-            writes=map(Part.pack, self.writes),
-            more=self.more,
-        )
+        packed = values.changes(self.removed, self.joined, self.updated, map(Part.pack, self.writes))
+        packed.more = self.more
+        return packed
+
+
+class _Group(NamedTuple):
+    """Changes that stay in one piece, with their size in bytes and their units of work."""
+
+    changes: Sequence[_Change]
+    size: int
+    units: int
 
 
 class _Runs:
@@ -191,13 +200,24 @@ class _Runs:
             runs.append((taken, run))
         return runs
 
-    def of_configuration(self, configuration: Configuration) -> list[tuple[int, list[Member | Part]]]:
-        items: list[Member | Part] = [
-            *configuration.seats,
-            *configuration.members,
-            *value_parts.split(configuration.values),
-        ]
-        return self.of(items, _change_size, _change_work)
+    def _group(self, members: Sequence[Member]) -> Iterator[_Group]:
+        """Measure members in groups that are small against a piece, or else one by one."""
+        for start in range(0, len(members), _GROUP):
+            group = _measure_members(members[start : start + _GROUP])
+            if 4 * max(group.size, group.units * self._unit) <= self._limit:
+                yield group
+            else:
+                yield from map(_measure, group.changes)
+
+    def of_configuration(self, configuration: Configuration) -> list[tuple[int, list[Any]]]:
+        """Split the seats, members and parts of values into runs."""
+        groups = chain(
+            map(_measure, configuration.seats),
+            self._group(configuration.members),
+            map(_measure, value_parts.split(configuration.values)),
+        )
+        runs = self.of(groups, attrgetter("size"), attrgetter("units"))
+        return [(size, [*chain.from_iterable(group.changes for group in run)]) for size, run in runs]
 
     def of_cuts(self, cuts: Iterable[Cut]) -> list[tuple[int, list[_Fragment]]]:
         """Split cuts into runs of fragments. A large cut continues in the next run."""
@@ -212,32 +232,30 @@ class _Runs:
             run.append(fragment)
             room -= cost
             taken += _CHANGE
-            for field, change in _changes(cut):
-                size = _change_size(change)
-                cost = self._cost(size, _change_work(change))
+            for field, (changes, size, units) in self._group_changes(cut):
+                cost = self._cost(size, units)
                 if cost > room and (not fragment.empty or len(run) > 1):
                     fragment.more = True
                     runs.append((taken, run))
                     fragment = _Fragment()
                     room, taken, run = self._limit - _CHANGE, _CHANGE, [fragment]
-                getattr(fragment, field).append(change)
+                getattr(fragment, field).extend(changes)
                 room -= cost
                 taken += size
         if run:
             runs.append((taken, run))
         return runs
 
-
-def _changes(cut: Cut) -> Iterator[tuple[str, _Change]]:
-    """Yield the changes of a cut in order, each with the name of its field."""
-    for removal in cut.removed:
-        yield "removed", removal
-    for member in cut.joined:
-        yield "joined", member
-    for member in cut.updated:
-        yield "updated", member
-    for part in value_parts.split(cut.writes):
-        yield "writes", part
+    def _group_changes(self, cut: Cut) -> Iterator[tuple[str, _Group]]:
+        """Yield the changes of a cut in order, each group with the name of its field."""
+        for removal in cut.removed:
+            yield "removed", _measure(removal)
+        for group in self._group(cut.joined):
+            yield "joined", group
+        for group in self._group(cut.updated):
+            yield "updated", group
+        for part in value_parts.split(cut.writes):
+            yield "writes", _measure(part)
 
 
 def _gossip_pieces(message: GossipBatch, runs: _Runs) -> list[_Piece]:
@@ -319,10 +337,10 @@ def _pack_run(message: Snapshot | NewClusterForced, number: int, run: list[Membe
     """Pack one run of a configuration. The first run also carries its id, version and digest."""
     configuration, processes = message.configuration, [item for item in run if isinstance(item, Member)]
     part = pb.Snapshot(
-        members=[values.member(process) for process in processes if process.endpoint in configuration],
         seats=[values.member(process) for process in processes if process.endpoint not in configuration],
         values=[item.pack() for item in run if isinstance(item, Part)],
     )
+    part.MergeFromString(encode_members(MEMBERS, [one for one in processes if one.endpoint in configuration]))
     if number == 0:
         part.predecessors.extend(message.predecessors)
         part.cluster_id, part.version = configuration.cluster_id, configuration.version
@@ -349,6 +367,22 @@ def _endpoint_size(endpoint: Endpoint) -> int:
 def _member_size(member: Member) -> int:
     entries = sum(_ENTRY + _text_size(key) + _text_size(value) for key, value in member.metadata.items())
     return _CHANGE + _text_size(member.endpoint.host) + entries
+
+
+def _measure(change: _Change) -> _Group:
+    return _Group((change,), _change_size(change), _change_work(change))
+
+
+def _measure_members(members: Sequence[Member]) -> _Group:
+    """Return the sums of the members' sizes and units."""
+    texts = [member.endpoint.host for member in members]
+    for member in members:
+        if member.metadata:
+            texts += member.metadata
+            texts += member.metadata.values()
+    entries = (len(texts) - len(members)) // 2
+    size = _CHANGE * len(members) + _ENTRY * entries + _text_size("".join(texts))
+    return _Group(members, size, work.CHANGE * len(members) + entries)
 
 
 def _change_work(change: _Change) -> int:

@@ -29,6 +29,7 @@ from rapid.overlay.member import (
 )
 from rapid.proto import rapid_pb2 as pb
 from rapid.proto import value_parts
+from rapid.proto.members import JOINED, UPDATED, encode_members
 from rapid.protocol.messages import HoldNotice
 
 FRAME: Final = "frame"
@@ -256,12 +257,19 @@ def checked_values(found: Iterable[Value]) -> AgreedValues:
 
 
 def cut(value: Cut) -> pb.Cut:
-    return pb.Cut(
-        removed=map(removal, value.removed),
-        joined=map(member, value.joined),
-        updated=map(member, value.updated),
-        writes=value_parts.pack(value.writes),
-    )
+    return changes(value.removed, value.joined, value.updated, value_parts.pack(value.writes))
+
+
+def changes(
+    removed: Iterable[Removal],
+    joined: Iterable[Member],
+    updated: Iterable[Member],
+    writes: Iterable[pb.ValuePart],
+) -> pb.Cut:
+    """Pack the changes of a cut, or some of them."""
+    packed = pb.Cut(removed=map(removal, removed), writes=writes)
+    packed.MergeFromString(encode_members(JOINED, joined) + encode_members(UPDATED, updated))
+    return packed
 
 
 def read_cut(raw: pb.Cut) -> Cut:

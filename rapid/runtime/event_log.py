@@ -197,7 +197,6 @@ def explained(reason: str, seed_errors: Sequence[str]) -> str:
 
 
 def _named(endpoints: Iterable[Endpoint]) -> list[str]:
-    names = [str(endpoint) for endpoint in endpoints]
-    if len(names) > NAMES_LIMIT:
-        return [*names[:NAMES_LIMIT], f"{len(names) - NAMES_LIMIT} more"]
-    return names
+    everyone = list(endpoints)
+    names = [str(endpoint) for endpoint in everyone[:NAMES_LIMIT]]
+    return [*names, f"{len(everyone) - NAMES_LIMIT} more"] if len(everyone) > NAMES_LIMIT else names

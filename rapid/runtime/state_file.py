@@ -13,7 +13,7 @@ import xxhash
 from rapid.errors import StateFileError, WireError
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint
-from rapid.proto.durable import ConfigurationEncoder, decode_state, encode_agreement
+from rapid.proto.durable import decode_state, encode_agreement, encode_configuration
 from rapid.protocol.durable import DurableState
 from rapid.runtime.file_lock import lock_file, unlock_file
 
@@ -69,7 +69,6 @@ class StateFile:
         # as an absolute path, because SQLite gives some names another meaning, such as ":memory:"
         self.path = Path(path).absolute()
         self._cluster_name = cluster_name
-        self._configurations = ConfigurationEncoder()
         self._saved: tuple[Configuration | None, tuple[ClusterId, ...]] | None = None
         """What the file has as the configuration, with its predecessors."""
         try:
@@ -137,7 +136,7 @@ class StateFile:
         agreement = encode_agreement(state, self._cluster_name)
         saved = state.configuration, state.predecessors
         changed = self._saved is None or self._saved[0] is not saved[0] or self._saved[1] != saved[1]
-        configuration = self._configurations.encode(state) if changed else None
+        configuration = encode_configuration(state) if changed else None
         with self._transaction():
             self._write(_AGREEMENT, agreement)
             if configuration is not None:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import chain
 
-from rapid.overlay.configuration import Configuration
+from rapid.overlay.configuration import Configuration, concatenate
 from rapid.overlay.cut import Removal
-from rapid.overlay.member import LEVEL_KEY, Member
-from rapid.protocol.lease.offers import OFFERS, OFFERS_LEVEL, read_offers
+from rapid.overlay.member import LEVEL_KEY, Endpoint, Member, Metadata
+from rapid.protocol.lease.offers import OFFERS, OFFERS_LEVEL, Offer, read_offers
 from rapid.protocol.outputs import (
     Event,
     Evicted,
@@ -30,6 +31,8 @@ class ChangeTranslator:
     def __init__(self) -> None:
         self.view: View | None = None
         """The newest view; None before the first."""
+        self._configuration: Configuration | None = None
+        """The configuration of that view."""
         self._resuming = False
         """The next view does not follow from the last one."""
 
@@ -38,7 +41,9 @@ class ChangeTranslator:
         match event:
             case Installed():
                 before, self.view = self.view, view_of(event.configuration)
-                return self._installed(event, before, self.view)
+                change = self._installed(event, before, self.view)
+                self._configuration = event.configuration
+                return change
             case Evicted() if self.view is not None:  # a restored process may begin outside the view
                 self._resuming = True
                 return event
@@ -52,7 +57,7 @@ class ChangeTranslator:
                 return None
 
     def _installed(self, event: Installed, before: View | None, view: View) -> ViewChange | ViewGap:
-        if before is None:
+        if before is None or self._configuration is None:
             return ViewChange(view, view.members, ())
         resuming, self._resuming = self._resuming, False
         same = before.cluster_id == view.cluster_id
@@ -61,37 +66,51 @@ class ChangeTranslator:
         if event.skipped:
             return ViewGap(view, event.skipped)
         if event.cut is not None:
-            removed = (_as_known(removal, before) for removal in event.cut.removed)
-            joined, updated = (tuple(map(_unmarked, some)) for some in (event.cut.joined, event.cut.updated))
+            removed = (_as_known(removal, self._configuration) for removal in event.cut.removed)
+            joined, updated = _unmark_all(event.cut.joined), _unmark_all(event.cut.updated)
             return ViewChange(view, joined, tuple(removed), updated)
         # the whole of the very next view came, and not the cut that led to it
         return view.since(before)
 
 
-def _as_known(removal: Removal, before: View) -> Removal:
+def _as_known(removal: Removal, before: Configuration) -> Removal:
     """Add the member's metadata and vote to a removal, which travels without them."""
     member = before.member(removal.endpoint)
-    return removal if member is None else replace(removal, metadata=member.metadata, votes=member.votes)
+    if member is None:
+        return removal
+    return replace(removal, metadata=_unmarked(member).metadata, votes=member.votes)
 
 
 def _unmarked(member: Member) -> Member:
     if _MARKS.isdisjoint(member.metadata):
         return member
-    return replace(
-        member, metadata={key: value for key, value in member.metadata.items() if key not in _MARKS}
-    )
+    # a part of valid, ordered metadata needs no validation
+    metadata = Metadata([entry for entry in member.metadata.items() if entry[0] not in _MARKS])
+    return Member(member.endpoint, member.node_id, metadata, member.votes)
+
+
+def _unmark_all(members: tuple[Member, ...]) -> tuple[Member, ...]:
+    if _MARKS.isdisjoint(chain.from_iterable([member.metadata for member in members])):
+        return members
+    return tuple(map(_unmarked, members))
+
+
+def _find_offers(members: tuple[Member, ...]) -> dict[Endpoint, tuple[Offer, ...]]:
+    marked = [member for member in members if OFFERS in member.metadata]
+    return {member.endpoint: offers for member in marked if (offers := read_offers(member.metadata))}
 
 
 def view_of(configuration: Configuration) -> View:
     """Return the view of a configuration, with the library's marks moved out of the members' metadata."""
-    members = configuration.members
-    marked = [member for member in members if OFFERS in member.metadata or LEVEL_KEY in member.metadata]
+    offers: dict[Endpoint, tuple[Offer, ...]] = {}
+    for found in filter(None, configuration.summarise(_find_offers)):
+        offers |= found
     return View(
         str(configuration.cluster_id),
         configuration.version,
         str(configuration.digest),
-        tuple(map(_unmarked, members)) if marked else members,
-        offers={member.endpoint: offers for member in marked if (offers := read_offers(member.metadata))},
+        concatenate(configuration.summarise(_unmark_all)),
+        offers=offers,
         follows_offers=configuration.level >= OFFERS_LEVEL,
         _values=configuration.values,
     )

@@ -17,7 +17,7 @@ from rapid.overlay import rings as rings_module
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.overlay.rings import Ring, backward_ring, ring_keys, rings_of
+from rapid.overlay.rings import Block, Ring, backward_ring, ring_keys, rings_of
 
 CLUSTER = ClusterId(b"c" * 16)
 K = 10
@@ -257,6 +257,7 @@ def test_ties_are_broken_by_the_endpoint(key: Callable[[Endpoint], int], data: s
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(rings_module, "ring_keys", keys)
         patch.setattr(configuration_module, "ring_keys", keys)
+        patch.setattr(rings_module, "BLOCK", data.draw(st.sampled_from([1, 2, 64])))
         check_ties(key, data)
 
 
@@ -288,7 +289,7 @@ def test_a_ring_of_colliding_places_is_in_the_order_of_endpoints(monkeypatch: py
 def test_no_ring_is_turned_when_that_gives_nobody_more_observers() -> None:
     one, two, three, four = (member(number).endpoint for number in range(4))
     keys = array("q", range(4))
-    rings = [Ring(keys, [one, two, three, four]), Ring(keys, [one, two, four, three])]
+    rings = [Ring.of(keys, [one, two, three, four]), Ring.of(keys, [one, two, four, three])]
     assert backward_ring(rings) is None, "turning either ring leaves another member with one observer"
 
 
@@ -302,33 +303,16 @@ def test_a_ring_is_not_changed_by_its_successors() -> None:
     assert ring.endpoints == endpoints
 
 
-@pytest.mark.parametrize("few", [0, 1 << 62], ids=["copied between the changes", "sorted anew"])
-@settings(max_examples=60)
-@given(data=st.data())
-def test_a_ring_is_the_same_whichever_way_it_is_changed(few: int, data: st.DataObject) -> None:
-    ports = st.sets(st.integers(1, 200), max_size=60)
-    old, coming = (data.draw(ports) for _ in range(2))
-    going = data.draw(st.sets(st.sampled_from(sorted(old)))) if old else set()
-    coming = {port for port in coming if port not in old or port in going}
-    before = of([member(port) for port in old], k=3)
-    removals = [Removal(member(port).endpoint, member(port).node_id) for port in going]
-    cut = Cut.of(removals, [member(port) for port in coming])
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(rings_module, "FEW", few)
-        after = before.apply(cut)
-    assert_same(after, of([member(port) for port in (old - going) | coming], version=2, k=3))
-
-
 def test_a_bulk_join_costs_one_sort_of_each_ring(monkeypatch: pytest.MonkeyPatch) -> None:
     """Inserting the members one by one blocked the event loop of the member that lets them in."""
     placed: list[Endpoint] = []
-    real = Ring.place
+    real = Block.place
 
-    def place(ring: Ring, key: int, endpoint: Endpoint) -> int:
+    def place(block: Block, key: int, endpoint: Endpoint) -> int:
         placed.append(endpoint)
-        return real(ring, key, endpoint)
+        return real(block, key, endpoint)
 
-    monkeypatch.setattr(Ring, "place", place)
+    monkeypatch.setattr(Block, "place", place)
     alone = of([member(0)])
     crowded = alone.apply(Cut.of((), [member(number) for number in range(1, 2000)]))
     assert not placed

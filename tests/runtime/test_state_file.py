@@ -103,7 +103,7 @@ def test_an_unchanged_configuration_is_not_written_again(
 ) -> None:
     with closing(StateFile(tmp_path / "state")) as file:
         file.save(STATE)
-        monkeypatch.setattr("rapid.runtime.state_file.ConfigurationEncoder.encode", None)
+        monkeypatch.setattr("rapid.runtime.state_file.encode_configuration", None)
         for number in range(3, 6):
             file.save(STATE._replace(promised=Rank(number, 0)))
         loaded = file.load(ME, K)

@@ -1,0 +1,53 @@
+"""The members of a configuration in pages, which cache the results of functions over their members.
+
+A configuration shares all pages that a cut does not touch with its predecessor. So a result over all members,
+such as the digest, is computed again only for the touched pages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from rapid.overlay.member import Endpoint, Member
+from rapid.overlay.rings import Block, Ring
+from rapid.overlay.steps import Work
+
+_T = TypeVar("_T")
+Summary = Callable[[tuple[Member, ...]], _T]
+"""A pure function of a page's members. It is the key of its results, so define it at module level."""
+
+
+class Page(dict[Summary[Any], Any]):
+    """The members of one block of ring 0. ``page[summary]`` computes ``summary(page.members)`` once."""
+
+    __slots__ = ("block", "members")
+
+    def __init__(self, block: Block, by_endpoint: Mapping[Endpoint, Member]) -> None:
+        self.block = block
+        self.members: tuple[Member, ...] = tuple(map(by_endpoint.__getitem__, block.endpoints))
+
+    def __missing__(self, summary: Summary[_T]) -> _T:
+        result = self[summary] = summary(self.members)
+        return result
+
+
+def make_pages(
+    ring: Ring,
+    by_endpoint: Mapping[Endpoint, Member],
+    summaries: Sequence[Summary[Any]],
+    known: Iterable[Page] = (),
+) -> Work[list[Page]]:
+    """Return a page for each block of ring 0: a ``known`` one, or a new one with these summaries computed."""
+    by_block = {page.block: page for page in known}
+    pages = []
+    for block in ring.blocks:
+        page = by_block.get(block)
+        if page is None:
+            page = Page(block, by_endpoint)
+            if len(ring.blocks) > 1:  # a single page is cheap enough to summarise on demand
+                for summary in summaries:
+                    page[summary]
+                yield sum([2 + len(summaries) + 2 * len(member.metadata) for member in page.members])
+        pages.append(page)
+    return pages
