@@ -23,6 +23,7 @@ from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal, described
 from rapid.overlay.member import RECOVERY_LEVEL, VALUES_LEVEL, VOTERS_LEVEL, Endpoint, Member, level_of
+from rapid.overlay.steps import Computation, Work, portions
 
 JOINERS_LIMIT = 32 * 1024 * 1024
 """The memory budget for joiners' reports, in bytes: 16,000 joiners, or 10,000 with 1 kB of metadata each."""
@@ -67,6 +68,8 @@ class CutDetector:
         self._subjects: dict[Process, SubjectReports] = {}
         self._unstable: dict[Process, None] = {}
         self._stable: dict[Process, None] = {}
+        self._removable: dict[Process, None] = {}
+        """The stable subjects that the next cut removes."""
         self._suspects: dict[Process, None] = {}
         """The members reported on ``l`` rings or more."""
         self._candidates: dict[Process, None] = {}
@@ -84,6 +87,7 @@ class CutDetector:
         """The writes of agreed values that members have offered."""
         self._changed = False
         self._proposal: Cut | None = None
+        self._building: Computation[Cut | None] | None = None
         self.implicit: int = 0
         """How many ring reports were inferred instead of received."""
 
@@ -265,7 +269,7 @@ class CutDetector:
     @property
     def failing(self) -> list[Endpoint]:
         """The members at or past the low watermark that are not leaving."""
-        groups = (self._stable, self._unstable)
+        groups = (self._removable, self._unstable)
         subjects = [self._subjects[process] for group in groups for process in group]
         return [t.subject.endpoint for t in subjects if t.removes and not t.leaving]
 
@@ -283,7 +287,7 @@ class CutDetector:
     @property
     def removals_wait(self) -> bool:
         """Whether an unstable subject delays the removal of a stable one."""
-        return bool(self._unstable) and any(self._subjects[process].removes for process in self._stable)
+        return bool(self._unstable and self._removable)
 
     @property
     def changing(self) -> bool:
@@ -299,21 +303,44 @@ class CutDetector:
     def empty(self) -> bool:
         return not (self._subjects or self.writes)
 
+    @property
+    def is_building(self) -> bool:
+        """Whether :meth:`propose_step` has more steps to run."""
+        return self._building is not None
+
     def propose(self) -> Cut | None:
         """Return the cut of all stable subjects and writes, or None if there are none or a subject is
         unstable."""
-        if self._changed:
-            self._changed = False
-            self._proposal = self._build_proposal()
+        proposal = self.propose_step()
+        while self.is_building:
+            proposal = self.propose_step()
+        return proposal
+
+    def propose_step(self) -> Cut | None:
+        """Run one step of :meth:`propose`; return None while :attr:`is_building`. A small cut takes one step.
+
+        The cut has the subjects that were stable at the first step.
+        """
+        while self._building is not None or self._changed:
+            if self._building is None:
+                self._changed = False
+                if self._suspects or self._inferring:
+                    self._infer()
+                if self._is_blocked() or not (self._stable or self.writes):
+                    self._proposal = None
+                    break
+                self._building = Computation(self._build_proposal())
+            if not self._building.advance():
+                return None
+            self._proposal, self._building = self._building.result, None
+            if self._proposal is not None:
+                break
         return self._proposal
 
-    def _build_proposal(self) -> Cut | None:
-        """Add implicit alerts, then build the cut from the stable subjects and writes."""
-        if self._suspects or self._inferring:
-            self._infer()
-        if self._is_blocked() or not (self._stable or self.writes):
-            return None
-        subjects = [self._subjects[process] for process in self._stable]
+    def _build_proposal(self) -> Work[Cut | None]:
+        """Build the cut from the stable subjects and writes. Only the first step reads the reports."""
+        subjects = list(map(self._subjects.__getitem__, self._stable))
+        writes, doubtful = self._configuration.values.select(self.writes), self.reported
         removed = [
             Removal(t.subject.endpoint, t.subject.node_id, 2 * t.leaving.bit_count() > t.rings.bit_count())
             for t in subjects
@@ -324,23 +351,25 @@ class CutDetector:
         freed = {removal.endpoint for removal in removed}
         joined: dict[Endpoint, Member] = {}
         updated: dict[Endpoint, Member] = {}
-        for reports in subjects:
-            subject = reports.subject
-            if reports.removes or (subject.endpoint in self._configuration and subject.endpoint not in freed):
-                if reports.change is UPDATED:
+        for portion in portions(subjects):
+            for reports in portion:
+                subject = reports.subject
+                is_held = subject.endpoint in self._configuration and subject.endpoint not in freed
+                if reports.change is UPDATED and is_held:
                     _choose(updated, subject)
-            elif reports.change is UP:
-                _choose(joined, subject)
+                elif reports.change is UP and not is_held:
+                    _choose(joined, subject)
+            yield 2 * len(portion)
         if not all(member.votes for member in (*joined.values(), *updated.values())):
             # an older joiner would count the votes of non-voters; leave it out, and its retry is refused
             joined = {at: one for at, one in joined.items() if level_of(one) >= VOTERS_LEVEL}
-        writes = self._configuration.values.select(self.writes)
         if writes or self._configuration.values:
             joined = {at: one for at, one in joined.items() if level_of(one) >= VALUES_LEVEL}
         if not (removed or joined or updated or writes):
             return None
-        cut = Cut.of(removed, joined.values(), updated.values(), writes)
-        return self._configuration.with_voter(cut, self.reported)
+        cut = yield from Cut.in_steps(removed, joined.values(), updated.values(), writes)
+        yield 2 * cut.size  # for the caller, who validates and stores the cut
+        return self._configuration.with_voter(cut, doubtful)
 
     def _is_blocked(self) -> bool:
         """Return whether an unstable subject blocks the proposal.
@@ -353,10 +382,7 @@ class CutDetector:
             if self.has_multiple_reporters(reports):
                 return True
             single |= reports.reporters
-        being_removed = (
-            {process[0] for process in self._stable if self._subjects[process].removes} if single else set()
-        )
-        return not single <= being_removed
+        return bool(single) and not single <= {process[0] for process in self._removable}
 
     def _has_witnesses(self, reports: SubjectReports) -> bool:
         """Return whether a majority of the voters has probed the subject without an answer.
@@ -426,8 +452,11 @@ class CutDetector:
         if (count >= self._h and sure) or (reports.expired and reports.removes):
             self._unstable.pop(process, None)
             self._stable[process] = None
+            if reports.removes:
+                self._removable[process] = None
             return
         self._stable.pop(process, None)
+        self._removable.pop(process, None)
         if reports.expired or count < self._l or (reports.suppressed and not self.is_actionable(reports)):
             self._unstable.pop(process, None)
         elif process not in self._unstable:

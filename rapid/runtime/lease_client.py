@@ -165,7 +165,7 @@ class LeaseClient:
     def on_installed(self, event: Installed) -> None:
         """Take a new version, before the blocks learn of it."""
         configuration = event.configuration
-        self.durations.follow(configuration, event.cut, clock())
+        self.durations.follow(configuration, clock())
         self._installed = str(configuration.cluster_id), configuration.version
         self._renewed = None
         for holder in self._holders:

@@ -47,7 +47,7 @@ class RandomSync:
 
     @cached_property
     def _others(self) -> list[Endpoint]:
-        """The other voters. Computed lazily, because most epochs end without a draw."""
+        """The other voters. Computed lazily, because most epochs end without a sample."""
         return [voter for voter in self._configuration.voters if voter != self._me]
 
     def begin(self, now: float) -> None:
@@ -64,15 +64,23 @@ class RandomSync:
 
         ``lag`` is this member's timer lag, in seconds.
         """
-        left_out = set(failing)
-        others = [endpoint for endpoint in self._others if endpoint not in left_out]
-        if not others:
+        left_out = self._find_indices((self._me, *failing))
+        if len(left_out) == self._voters:
             self.due = inf
             return None
-        chosen = self._rng.choice([endpoint for endpoint in others if endpoint not in self._drawn] or others)
+        if len(also_drawn := left_out | self._find_indices(self._drawn)) < self._voters:
+            left_out = also_drawn
+        index = self._rng.randrange(self._voters - len(left_out))
+        for skipped in sorted(left_out):
+            index += skipped <= index
+        chosen = self._configuration.voters[index]
         self._drawn.setdefault(chosen, False)
         self.due = now + max(self._interval, min(LAG_FACTOR * lag, self._longest))
         return chosen
+
+    def _find_indices(self, endpoints: Iterable[Endpoint]) -> set[int]:
+        """Return the indices of those endpoints that vote."""
+        return {index for index in map(self._configuration.voter_index, endpoints) if index is not None}
 
     def draw_sample(self) -> Sequence[Endpoint]:
         """Draw a sample of voters, or repeat the last one, and count their answers from now on."""

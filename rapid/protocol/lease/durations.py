@@ -5,10 +5,9 @@ from __future__ import annotations
 from math import inf
 
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.cut import Cut
-from rapid.overlay.member import Endpoint
+from rapid.overlay.member import Member
 from rapid.protocol.lease.drift import at_least
-from rapid.protocol.lease.offers import OFFERS_LEVEL, read_offers
+from rapid.protocol.lease.offers import OFFERS, OFFERS_LEVEL, read_offers
 
 
 class Durations:
@@ -19,7 +18,6 @@ class Durations:
 
     def __init__(self, own: float) -> None:
         self._own = own
-        self._announced: dict[Endpoint, float] = {}
         self.held: float = own
         """The duration of a lease on the present version."""
         self.longest: float = own
@@ -27,25 +25,19 @@ class Durations:
         self._longest_ends = inf
         """When the last lease of that duration has ended; infinite while a member announces it."""
 
-    def follow(self, configuration: Configuration, cut: Cut | None, now: float) -> None:
-        """Update the durations for the next configuration.
-
-        ``cut`` is None if versions may have been skipped.
-        """
-        announced = self._announced
-        if cut is None:
-            announced.clear()
-        for removal in () if cut is None else cut.removed:
-            announced.pop(removal.endpoint, None)
-        for member in configuration.members if cut is None else (*cut.joined, *cut.updated):
-            if offers := read_offers(member.metadata):
-                announced[member.endpoint] = offers[0].lease
-            elif announced:
-                announced.pop(member.endpoint, None)
+    def follow(self, configuration: Configuration, now: float) -> None:
+        """Update the durations for the next configuration."""
+        announced = set[float]().union(*configuration.summarise(_find_leases))
         applies = announced and configuration.level >= OFFERS_LEVEL
-        self.held = min(announced.values()) if applies else self._own
-        longest = max(self._own, *announced.values()) if announced else self._own
+        self.held = min(announced) if applies else self._own
+        longest = max((self._own, *announced))
         if longest >= self.longest or now >= self._longest_ends:
             self.longest, self._longest_ends = longest, inf
         else:
             self._longest_ends = min(self._longest_ends, now + at_least(self.longest))
+
+
+def _find_leases(members: tuple[Member, ...]) -> frozenset[float]:
+    """Return the durations that these members announce."""
+    marked = [member for member in members if OFFERS in member.metadata]
+    return frozenset([offers[0].lease for member in marked if (offers := read_offers(member.metadata))])

@@ -83,7 +83,7 @@ class OwnLease:
         self._sent.clear()
         self._unanswered = 0
         self.due = now if self.used else inf
-        self._durations.follow(configuration, cut, now)
+        self._durations.follow(configuration, now)
         self.duration = self._durations.held
         if cut is None or not all(removal.left for removal in cut.removed):
             self._removed_at = now
@@ -122,9 +122,11 @@ class OwnLease:
         """Return the keeper to ask and the next request."""
         mine = self._configuration
         assert mine is not None, "only a member asks for a lease"
+        request = LeaseRequest(self._me, mine.cluster_id, mine.version, self.number(now), self.duration)
+        if not self._keeper:  # most epochs need no other, and so no sorted list
+            return mine.first_voter, request
         if not self._keepers:
             self._keepers = self._order_keepers(mine)
-        request = LeaseRequest(self._me, mine.cluster_id, mine.version, self.number(now), self.duration)
         return self._keepers[self._keeper % len(self._keepers)], request
 
     def _order_keepers(self, mine: Configuration) -> list[Endpoint]:

@@ -104,7 +104,8 @@ class Search:
         assert mine is not None, "only a member searches"
         if not (targets or context.seeds or self.stragglers):
             return inf
-        settings, is_scout = context.settings, context.me in mine.rings[0].endpoints[:SCOUTS]
+        settings, index = context.settings, mine.index(context.me)
+        is_scout = index is not None and index < SCOUTS
         if targets and (is_scout or context.me not in mine):
             shared = settings.probe_timeout * max(1.0, mine.size / PROBES_PER_TIMEOUT)
             return min(shared, settings.probe_interval) * (0.5 + context.rng.random() / 2)

@@ -44,21 +44,21 @@ def configuration(*members):
 def test_members_hold_the_shortest_lease_and_remember_the_longest_until_it_has_ended():
     voter, short, long = member(1), member(2, 4.0), member(3, 24.0)
     durations = Durations(2.0)
-    durations.follow(configuration(voter, long), None, 0.0)
+    durations.follow(configuration(voter, long), 0.0)
     assert (durations.held, durations.longest) == (24.0, 24.0)
-    durations.follow(configuration(voter, short, long), Cut.of(joined=(short,)), 1.0)
+    durations.follow(configuration(voter, short, long), 1.0)
     assert (durations.held, durations.longest) == (4.0, 24.0)
     rest = configuration(voter, short)
-    durations.follow(rest, Cut.of(removed=(Removal(long.endpoint, long.node_id),)), 100.0)
-    durations.follow(rest, Cut.of(), 100.0 + 24.0)
+    durations.follow(rest, 100.0)
+    durations.follow(rest, 100.0 + 24.0)
     assert durations.longest == 24.0
-    durations.follow(rest, Cut.of(), 100.0 + at_least(24.0))
+    durations.follow(rest, 100.0 + at_least(24.0))
     assert (durations.held, durations.longest) == (4.0, 4.0)
 
 
 def test_beside_an_older_release_a_member_holds_its_own_lease():
     durations = Durations(2.0)
-    durations.follow(configuration(member(1, level=2), member(2, 1.0)), None, 0.0)
+    durations.follow(configuration(member(1, level=2), member(2, 1.0)), 0.0)
     assert durations.held == 2.0
 
 
