@@ -71,6 +71,8 @@ def run_playbook(name: str, inventory: Path, variables: Mapping[str, object]) ->
         settings = {
             **_SETTINGS,
             "PATH": path,
+            # unless it is set, ansible-runner turns the check of host keys off
+            "ANSIBLE_HOST_KEY_CHECKING": os.environ.get("ANSIBLE_HOST_KEY_CHECKING", "true"),
             "ANSIBLE_HOME": scratch,
             "ANSIBLE_SSH_CONTROL_PATH_DIR": scratch,
             # one parser only: the INI parser accepts some broken YAML

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from packaging import tags
 from packaging.requirements import Requirement
+from packaging.specifiers import SpecifierSet
 
 from rapid.bench.hosts.remote.machine import Facts
 from rapid.errors import RapidError
@@ -48,7 +49,9 @@ class Platform(NamedTuple):
         }
         lines = (installed.read_text("WHEEL") or "").splitlines()
         own = [tags.parse_tag(line[4:].strip()) for line in lines if line.startswith("Tag:")]
-        return installed.files is not None and any(accepted & found for found in own)
+        (pythons,) = installed.metadata.get_all("Requires-Python", [""])
+        is_supported = f"3.{self.minor}" in SpecifierSet(pythons)
+        return is_supported and installed.files is not None and any(accepted & found for found in own)
 
 
 def runtime_libraries() -> list[Distribution]:
