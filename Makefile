@@ -165,7 +165,7 @@ $(OPENSSH)/.installed:
 		command -v $${need%:*} >/dev/null || apt-get install -qq --yes --no-install-recommends $${need#*:}; done
 	rm -rf $(OPENSSH)
 	mkdir -p $(OPENSSH)
-	cd $(OPENSSH) && apt-get download -qq -o APT::Sandbox::User=root openssh-server libfaketime \
+	cd $(OPENSSH) && apt-get download -qq -o APT::Sandbox::User=root openssh-server \
 		$$(apt-get install --simulate --no-install-recommends openssh-server | awk '/^Inst lib/ { print $$2 }')
 	cd $(OPENSSH) && for package in *.deb; do dpkg-deb --extract $$package . && rm $$package; done
 	@touch $@
