@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import json
+import platform
 import statistics
 import sys
 from importlib.util import find_spec
@@ -47,15 +49,19 @@ def main() -> None:
     parser.add_argument("--size", type=int, default=64, help="bytes in each direction (default: 64)")
     parser.add_argument("--seconds", type=float, default=3.0, help="of each measurement (default: 3)")
     parser.add_argument("--rounds", type=int, default=5, help="the table has their medians (default: 5)")
+    parser.add_argument("--json", action="store_true", help="print the figures of each round as JSON")
     options = parser.parse_args()
     rounds: dict[str, list[Report]] = {"grpc": [], "rapid": []}
     if find_spec("casty") is None:
-        print("without casty: install it under Python 3.12 or later to include it\n")
+        print("without casty: install it under Python 3.12 or later to include it", file=sys.stderr)
     else:
         rounds["casty"] = []
     for _ in range(options.rounds):
         for system, reports in rounds.items():
             reports.append(asyncio.run(measure(system, options.size, options.seconds)))
+    if options.json:
+        print(json.dumps({"python": platform.python_version(), "rounds": rounds}))
+        return
     medians = {
         system: {column: statistics.median(report[column] for report in reports) for column in COLUMNS}
         for system, reports in rounds.items()

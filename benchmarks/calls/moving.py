@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import json
 import math
 import signal
 import time
@@ -72,10 +73,14 @@ def main() -> None:
     parser.add_argument("--size", type=int, default=1_000_000, help="bytes of state (default: 1000000)")
     parser.add_argument("--how", choices=["update", "leave"], default="update", help="what moves the shard")
     parser.add_argument("--settle", type=float, default=1.0, help="seconds before each move (default: 1)")
+    parser.add_argument("--json", action="store_true", help="print the longest call of each move as JSON")
     options = parser.parse_args()
     if options.members < 3 or options.moves < 1:
         parser.error("it takes at least 3 members and 1 move")
     waits = asyncio.run(run(options))
+    if options.json:
+        print(json.dumps({"members": options.members, "size": options.size, "waits": waits}))
+        return
     shown = {"median": 0.5, "p95": 0.95, "longest": 1.0}
     figures = (f"{name} {waits[math.ceil(q * len(waits)) - 1] * 1000:.0f} ms" for name, q in shown.items())
     print(f"{options.members} members, {len(waits)} moves of {options.size} bytes: {', '.join(figures)}")

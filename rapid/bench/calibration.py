@@ -11,7 +11,6 @@ from statistics import fmean, median
 
 from rapid.bench import results
 from rapid.bench.experiments import share
-from rapid.bench.phases import split_sequences
 from rapid.bench.runs import Run
 from rapid.bench.store import OK
 from rapid.errors import RapidError
@@ -67,7 +66,7 @@ def measured(runs: Iterable[Run]) -> list[Measured]:
     Where runs of one size had different options, those with the options of the last crash count. The runs of
     the agent count if there are any, and otherwise those of the plain program.
     """
-    runs = list(split_sequences(runs))
+    runs = list(runs)
     system = "rapid" if any(run.system == "rapid" for run in runs) else "rapid-embedded"
     by_size: dict[int, list[Run]] = {}
     for run in runs:

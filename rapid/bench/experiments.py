@@ -96,6 +96,12 @@ async def churn(trial: Trial, options: Options) -> None:
     trial.measure("settled")
 
 
+async def _idle_later(trial: Trial, options: Options) -> None:
+    """Pause a second time, so that a short ``settle`` keeps the faster probes of a new view out of idle."""
+    await trial.wait(options["settle"], "settling")
+    await idle(trial, options)
+
+
 def _form_first(phase: Steps) -> Steps:
     """Return an experiment that forms a cluster, lets it settle, and runs the phase."""
 
@@ -117,7 +123,7 @@ def _chain(names: Sequence[str]) -> Steps:
     return run
 
 
-_PHASES = {"bootstrap": bootstrap, "idle": idle, "crash": crash, "freeze": freeze, "churn": churn}
+_PHASES = {"bootstrap": bootstrap, "idle": _idle_later, "crash": crash, "freeze": freeze, "churn": churn}
 SEQUENCES = {
     "lifecycle": ("bootstrap", "idle", "crash"),
     "lifecycle-long": ("bootstrap", "idle", "crash", "freeze", "churn"),

@@ -12,10 +12,10 @@ import sys
 import time
 from dataclasses import asdict, dataclass
 from importlib.metadata import PackageNotFoundError, distribution, version
-from pathlib import Path
 
 from rapid import __version__
 from rapid.bench.checkout import ROOT, is_checkout
+from rapid.bench.meter import processor_name
 from rapid.settings import Settings
 
 _LIBRARIES = ("grpcio", "protobuf", "structlog", "uvloop", "xxhash")
@@ -25,7 +25,7 @@ _LIBRARIES = ("grpcio", "protobuf", "structlog", "uvloop", "xxhash")
 class Origin:
     """One call of ``rapid bench run``. ``libraries`` and ``settings`` are JSON objects.
 
-    ``code`` identifies the sources: the commit, plus a digest of uncommitted changes if there are any. A
+    ``code`` identifies the sources: the commit, plus a digest of uncommitted changes outside the docs. A
     package without a known commit has its version plus a digest of its sources.
     """
 
@@ -56,7 +56,7 @@ def origin(network: str) -> Origin:
         command=shlex.join(["rapid", *sys.argv[1:]]),
         code=code,
         dirty=dirty,
-        cpu=_cpu(),
+        cpu=processor_name(),
         cores=len(os.sched_getaffinity(0)),
         memory=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
         kernel=platform.release(),
@@ -75,7 +75,7 @@ def _code() -> tuple[str, bool]:
         return (commit, False) if commit else (_source_digest(), True)
     try:
         commit = _git("rev-parse", "--short=12", "HEAD").decode().strip()
-        difference = _git("diff", "HEAD")
+        difference = _git("diff", "HEAD", "--", ":!docs", ":!*.md")
     except (OSError, subprocess.CalledProcessError):
         return _source_digest(), True
     if not difference:
@@ -101,14 +101,6 @@ def _source_digest() -> str:
 
 def _git(*arguments: str) -> bytes:
     return subprocess.run(["git", "-C", str(ROOT), *arguments], capture_output=True, check=True).stdout
-
-
-def _cpu() -> str:
-    for line in Path("/proc/cpuinfo").read_text().splitlines():
-        name, _, value = line.partition(":")
-        if name.strip() == "model name":
-            return value.strip()
-    return platform.machine()
 
 
 def _installed(name: str) -> str | None:

@@ -11,6 +11,9 @@ from rapid.bench.runs import Moment, Run
 from rapid.bench.store import FAILED, MISSING, OK
 from rapid.bench.trial import SERVER
 
+NOT_REACHED = "the cluster failed in"
+"""Begins the problem of a phase that follows a failed one."""
+
 
 def split_sequences(runs: Iterable[Run]) -> Iterator[Run]:
     """Yield the runs, with each run of a sequence replaced by its phases.
@@ -42,7 +45,7 @@ def _split(run: Run) -> Iterator[Run]:
         if not is_complete:
             stopped = replace(phase, processes={}, moments=[])
             if run.outcome == FAILED:
-                stopped = replace(stopped, outcome=MISSING, problem=f"the cluster failed in {name}")
+                stopped = replace(stopped, outcome=MISSING, problem=f"{NOT_REACHED} {name}")
 
 
 def _clip(run: Run, begin: float, end: float, moments: Sequence[Moment]) -> Run:

@@ -253,4 +253,4 @@ def _others(run: Run, begin: str, end: str) -> Values:
         return {}
     foreign = last.busy - first.busy - (last.own - first.own) - cpu_seconds(run, begin, end)
     seconds = (last.at - first.at) * run.origin.cores
-    return {"others' CPU, % of the machine": max(0.0, 100 * foreign / seconds)}
+    return {"others' CPU, % of the machine": min(100.0, max(0.0, 100 * foreign / seconds))}

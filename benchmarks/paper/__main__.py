@@ -1,0 +1,204 @@
+"""Run the paper's experiments and those of the performance page, and write one report: ``make paper``.
+
+A second call continues where the first one stopped.
+"""
+
+from __future__ import annotations
+
+import argparse
+import math
+import shutil
+import signal
+import sys
+import time
+from collections.abc import Sequence
+from dataclasses import asdict, replace
+from pathlib import Path
+
+from benchmarks.paper.documents import rewrite_pages, write_report
+from benchmarks.paper.execute import run_batch
+from benchmarks.paper.install import install
+from benchmarks.paper.plan import OURS, PARTS, PEERS, SMALL, Batch, Scale, Setup, plan_batches
+from benchmarks.paper.records import Conditions, is_done, read_records
+from benchmarks.paper.results import Results
+from rapid.bench.checkout import ROOT
+from rapid.bench.hosts.testbed import survey
+from rapid.bench.origin import origin
+from rapid.bench.peers import named
+from rapid.bench.progress import Progress
+from rapid.errors import RapidError
+
+PAGES = (ROOT / "docs" / "performance.md", ROOT / "README.md")
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run the command. The exit status is described in its epilog."""
+    options = _parse_options(arguments)
+    out = (options.out or ROOT / "build" / ("paper-small" if options.small else "paper")).absolute()
+    try:
+        if options.report or options.write_docs:
+            if not any(Results(out).records.values()):
+                raise RapidError(f"{out} has no results; run 'make paper' first")
+            return _write_docs(out) if options.write_docs else _report(out, [])
+        return _run(options, out)
+    except (RapidError, OSError) as problem:
+        print(f"paper: {problem}", file=sys.stderr)
+        return 2
+
+
+def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
+    parts = "".join(f"\n  {name:<11}{part.what}" for name, part in PARTS.items())
+    parser = argparse.ArgumentParser(
+        prog="python -m benchmarks.paper",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        epilog=f"parts, in the order in which they run:{parts}\n\n"
+        "Exit status: 1 when a step failed or a table was refused, 2 for bad arguments, 130 when\n"
+        "interrupted. A missing peer or a run that times out is a result.",
+    )
+    add = parser.add_argument
+    add("--inventory", type=Path, metavar="FILE", help="run the clusters on these hosts")
+    add("--parts", type=_parse_parts, default=list(PARTS), metavar="NAME,...", help="of those below (all)")
+    add("--runs", type=_parse_count, default=3, metavar="N", help="runs of each measurement (%(default)s)")
+    add("--peers", type=_parse_peers, default=PEERS, metavar="NAME,...", help=f"or none ({','.join(PEERS)})")
+    add("--minutes", type=_parse_count, metavar="N", help="skip the steps that would end after this time")
+    add("--small", action="store_true", help="use tiny clusters, to see that everything works")
+    add("--out", type=Path, metavar="DIR", help="for results and report (build/paper)")
+    add("--again", action="store_true", help="discard the results of the chosen parts first")
+    only = parser.add_mutually_exclusive_group().add_argument
+    only("--estimate", action="store_true", help="only print the remaining time of each part")
+    only("--install", action="store_true", help="only install what the parts need")
+    only("--report", action="store_true", help="only write the report")
+    only(
+        "--write-docs", action="store_true", help="only replace the tables of the performance page and README"
+    )
+    return parser.parse_args(arguments)
+
+
+def _parse_parts(text: str) -> list[str]:
+    if unknown := [name for name in text.split(",") if name not in PARTS]:
+        raise argparse.ArgumentTypeError(f"unknown part {unknown[0]!r}; expected some of {', '.join(PARTS)}")
+    return text.split(",")
+
+
+def _parse_peers(text: str) -> list[str]:
+    try:
+        names = [] if text == "none" else [named(name).name for name in dict.fromkeys(text.split(","))]
+    except ValueError as problem:
+        raise argparse.ArgumentTypeError(str(problem)) from problem
+    return [name for name in names if name not in OURS]
+
+
+def _parse_count(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and int(text) > 0):
+        raise argparse.ArgumentTypeError(f"{text!r}: expected a positive whole number")
+    return int(text)
+
+
+def _run(options: argparse.Namespace, out: Path) -> int:
+    here = origin("own")
+    inventory = options.inventory and options.inventory.absolute()
+    machines = survey(inventory) if inventory else here
+    scale = Scale.fit(machines.cores, machines.memory)
+    setup = Setup(out, SMALL if options.small else scale, options.peers, inventory, here.cores)
+    conditions = Conditions(
+        here.code, here.machine, here.python, inventory and str(inventory), repr(setup.scale)
+    )
+    if options.estimate:
+        _print_estimate(_plan(setup, options))
+        return 0
+    if not (options.again or options.install):
+        _require_same_conditions(out, options.parts, conditions)
+    missing = install(options.parts, options.peers)
+    for line in missing:
+        print(f"missing: {line}", file=sys.stderr)
+    if options.install:
+        return 0
+    for part in options.parts if options.again else ():
+        shutil.rmtree(out / part, ignore_errors=True)
+    batches = _plan(setup, options)
+    _print_estimate(batches)
+    out.mkdir(parents=True, exist_ok=True)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        _run_batches(batches, out, conditions, options.minutes)
+    except KeyboardInterrupt:
+        _report(out, missing)
+        print("paper: interrupted; the same command continues", file=sys.stderr)
+        return 130
+    return _report(out, missing)
+
+
+def _plan(setup: Setup, options: argparse.Namespace) -> list[Batch]:
+    """Return the batches without the steps that are done."""
+    batches = []
+    for batch in plan_batches(setup, options.parts, options.runs):
+        steps = tuple(
+            step for step in batch.steps if options.again or not is_done(setup.out / batch.part, step)
+        )
+        if steps:
+            batches.append(replace(batch, steps=steps))
+    return batches
+
+
+def _require_same_conditions(out: Path, parts: Sequence[str], conditions: Conditions) -> None:
+    for part in parts:
+        for record in read_records(out / part):
+            for name, value in asdict(record.conditions).items():
+                if value != (now := getattr(conditions, name)):
+                    raise RapidError(
+                        f"{out / part} has results with the {name} {value}, but now it is {now};"
+                        " discard them with --again, or name another directory with --out"
+                    )
+
+
+def _print_estimate(batches: Sequence[Batch]) -> None:
+    minutes = dict.fromkeys((batch.part for batch in batches), 0.0)
+    for batch in batches:
+        minutes[batch.part] += batch.seconds / 60
+    for name, value in (*minutes.items(), ("in all", sum(minutes.values()))):
+        print(f"{name:<11}{value:5.1f} min", flush=True)
+
+
+def _run_batches(batches: Sequence[Batch], out: Path, conditions: Conditions, minutes: int | None) -> None:
+    deadline = time.monotonic() + 60 * (minutes or math.inf)
+    with Progress(len(batches)) as progress:
+        for batch in batches:
+            title = f"{batch.part}, {batch.steps[0].name}"
+            title += f" and {len(batch.steps) - 1} more" * (len(batch.steps) > 1)
+            progress.begin(title)
+            began = time.monotonic()
+            if began + batch.seconds > deadline:
+                progress.end(f"{title}: skipped, since it would end after {minutes} min")
+                continue
+            if (code := origin("own").code) != conditions.code:
+                raise RapidError(f"the code changed from {conditions.code} to {code} during the run")
+            problems = [each.problem for each in run_batch(batch, out, conditions, progress) if each.problem]
+            outcome = f"failed: {problems[0]}" if problems else "done"
+            progress.end(f"{title}: {outcome} ({time.monotonic() - began:.0f} s)")
+
+
+def _report(out: Path, missing: Sequence[str]) -> int:
+    results = Results(out)
+    file, refused = write_report(results, missing)
+    failed = [
+        f"{part}: {each.problem}" for part, found in results.records.items() for each in found if each.problem
+    ]
+    for line in (*failed, *refused):
+        print(f"paper: {line}", file=sys.stderr)
+    print(file)
+    return 1 if failed or refused else 0
+
+
+def _write_docs(out: Path) -> int:
+    kept = rewrite_pages(Results(out), PAGES)
+    print(*PAGES, sep="\n")
+    if kept:
+        print(f"paper: these tables have no results and are unchanged: {', '.join(kept)}", file=sys.stderr)
+    return 1 if kept else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

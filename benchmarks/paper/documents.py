@@ -1,0 +1,95 @@
+"""Writes the report, and replaces the marked tables in the docs."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from benchmarks.paper import comparison, page
+from benchmarks.paper.results import Results
+from benchmarks.paper.tables import MixedOrigins, Table
+from rapid.bench.store import OK
+
+MARKED = re.compile(r"(?ms)^<!-- figures: (?P<name>\S+) -->\n(?P<content>.*?)^<!-- end -->$")
+"""A table of a page that ``--write-docs`` replaces. The name ``machine`` marks the origin of all tables."""
+
+_INTRODUCTION = """\
+# The paper's figures and ours
+
+The paper is Suresh et al., *Stable and Consistent Membership at Scale with Rapid*, USENIX ATC 2018. It used
+100 machines with two cores each, and Java. Its Rapid-C stands in the column for five voters, and a tilde
+marks a value that was read off a chart. **Measured** rows come from real processes, with the minimum and
+maximum in brackets. **Simulated** rows run the library's protocol on a model of the paper's machines, with
+calibrated CPU costs. Others' CPU is the share of the machine that other programs took: above a few per
+cent, distrust times.
+"""
+
+
+def write_report(results: Results, missing: Sequence[str] = ()) -> tuple[Path, list[str]]:
+    """Write ``report.md``. Return its path, and the reason for each table that was refused."""
+    refused: list[str] = []
+
+    def section(table: Table) -> str:
+        try:
+            body = table.format(with_ranges=True) if table.rows else ""
+            note = table.caption() if table.sources() else "No results yet."
+        except MixedOrigins as problem:
+            refused.append(str(problem))
+            body, note = "", f"Refused: {problem}."
+        return "\n\n".join(filter(None, [f"### {table.title}", body, note])) + "\n"
+
+    parts = [_INTRODUCTION]
+    if problems := list(dict.fromkeys([*(f"missing: {line}" for line in missing), *list_problems(results)])):
+        parts += ["## Problems\n", "".join(f"- {line}\n" for line in problems)]
+    parts += ["## The paper\n", *map(section, comparison.compare(results))]
+    parts += ["## The performance page\n", *(section(build(results)) for build in page.TABLES.values())]
+    parts += ["## Commands\n", "```", *_list_commands(results), "```\n"]
+    file = results.out / "report.md"
+    file.write_text("\n".join(parts), encoding="utf-8")
+    return file, refused
+
+
+def list_problems(results: Results) -> Iterator[str]:
+    """Yield a line for each step that failed, and for each run that has no result."""
+    for part, records in results.records.items():
+        yield from (f"{part}, {record.name}: {record.problem}" for record in records if record.problem)
+    for part, run in results.runs:
+        if run.outcome != OK:
+            reason = " ".join((run.problem or "").split())
+            yield f"{part}, {run.system}: {run.outcome}: {reason}" + f" ({run.experiment})" * run.counts
+
+
+def _list_commands(results: Results) -> Iterator[str]:
+    for records in results.records.values():
+        for record in records:
+            yield f"python {shlex.join(record.command[1:])}  # {record.seconds:.0f} s"
+
+
+def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:
+    """Replace the marked tables of these pages. Return the names of those that have no results.
+
+    Raises MixedOrigins before any page is changed.
+    """
+    tables = {name: build(results) for name, build in page.TABLES.items()}
+    tables = {name: table for name, table in tables.items() if table.sources()}
+    stated = next((table.origin() for table in tables.values()), None)
+    contents = {
+        name: table.format(with_ranges=False) + f"\n\n{table.caption(stated)}" * (name != "headline")
+        for name, table in tables.items()
+    }
+    if stated is not None:
+        contents["machine"] = f"Commit {stated[0]}" + f", on {stated[1]}" * bool(stated[1]) + "."
+    kept: list[str] = []
+
+    def substitute(match: re.Match[str]) -> str:
+        name = match["name"]
+        if name not in contents:
+            kept.append(name)
+            return match[0]
+        return f"<!-- figures: {name} -->\n\n{contents[name]}\n\n<!-- end -->"
+
+    for file in files:
+        file.write_text(MARKED.sub(substitute, file.read_text(encoding="utf-8")), encoding="utf-8")
+    return kept

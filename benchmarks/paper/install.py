@@ -1,0 +1,78 @@
+"""Installs what the parts need. Whatever cannot be installed is named, and the other parts still run."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator, Sequence
+
+from benchmarks.paper.plan import CALLS_PYTHON, OURS
+from rapid.bench.checkout import PEER_SOURCES, ROOT
+from rapid.bench.peers import BUILT, build, named
+from rapid.bench.progress import Progress
+
+_NETWORKS = {"ip": "iproute2", "nft": "nftables"}
+_PROGRAMS = {
+    "faults": _NETWORKS,
+    "datastore": _NETWORKS,
+    "exclusive": _NETWORKS,
+    "discovery": {"nginx": "nginx-light"},
+}
+"""The Debian package of each program, by part."""
+_WITH_PEERS = {"peers", "larger", "faults", "cold", "calls", "discovery", "exclusive"}
+
+
+def install(parts: Sequence[str], peers: Sequence[str]) -> list[str]:
+    """Install programs and build peers. Return a line for each that is missing."""
+    programs = {name: package for part in parts for name, package in _PROGRAMS.get(part, {}).items()}
+    peers = peers if _WITH_PEERS & set(parts) else ()
+    if "memberlist" in peers:
+        programs["go"] = "golang-go"
+    problems = list(_install_programs(programs))
+    wanted = [named(name) for name in (OURS[0], *peers)]
+    with Progress(len(wanted)) as progress:
+        missing = build(wanted, progress)
+    problems += [f"{name}: {reason}" for name, reason in missing.items()]
+    if "calls" in parts and "casty" in peers and "casty" not in missing:
+        problems += _create_calls_environment()
+    return problems
+
+
+def _install_programs(programs: dict[str, str]) -> Iterator[str]:
+    path = f"{os.environ.get('PATH', '')}:/usr/sbin"
+    for name, package in programs.items():
+        if shutil.which(name, path=path):
+            continue
+        if os.geteuid() != 0 or not shutil.which("apt-get"):
+            yield f"{name}: not installed; on Debian, as root: apt-get install {package}"
+        elif problem := _run(
+            ["apt-get", "update", "-qq"],
+            ["apt-get", "install", "-qq", "--yes", "--no-install-recommends", package],
+        ):
+            yield f"{name}: {problem}"
+
+
+def _create_calls_environment() -> Iterator[str]:
+    """Install this library beside casty, so that the calls of both run under the same interpreter."""
+    folder = CALLS_PYTHON.parents[1]
+    pip = [str(CALLS_PYTHON), "-m", "pip", "--disable-pip-version-check", "install", "--quiet"]
+    if problem := _run(
+        [str(BUILT / "casty" / "venv" / "bin" / "python"), "-m", "venv", str(folder)],
+        [*pip, "--require-hashes", "-r", str(PEER_SOURCES / "casty" / "requirements.txt")],
+        [*pip, "--editable", str(ROOT)],
+    ):
+        shutil.rmtree(folder, ignore_errors=True)
+        yield f"casty's calls: {problem}"
+
+
+def _run(*commands: list[str]) -> str | None:
+    """Run commands until one fails, and return its last error line."""
+    environment = os.environ | {"DEBIAN_FRONTEND": "noninteractive"}
+    for command in commands:
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, text=True, env=environment, check=False
+        )
+        if done.returncode != 0:
+            return done.stderr.strip().rpartition("\n")[2] or f"{command[0]} exited with {done.returncode}"
+    return None

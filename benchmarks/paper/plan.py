@@ -1,0 +1,329 @@
+"""The parts of ``make paper``: their commands, in the order of their importance, with estimated durations."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import product, zip_longest
+from pathlib import Path
+
+from benchmarks.paper.simulations import FAULTS as SIMULATED_FAULTS
+from rapid.bench.peers import BUILT
+from rapid.bench.results import FAULTS
+
+OURS = ("rapid-embedded", "rapid-voters")
+PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")
+PAPER_SIZES = (1000, 1500, 2000)
+VOTERS = (0, 5)
+"""0 means that all members vote."""
+CALLS_PYTHON = BUILT / "calls" / "bin" / "python"
+"""An interpreter that has both this library and casty."""
+RESULTS = "results.sqlite"
+
+_MEMBERS_PER_CORE = 50
+"""For a comparison of systems. This library alone is also measured with twice as many."""
+_BYTES_PER_MEMBER = 60e6
+
+
+@dataclass(frozen=True, slots=True)
+class Scale:
+    """The sizes of all experiments, and their durations in seconds."""
+
+    nodes: int = 100
+    larger: tuple[int, ...] = (200,)
+    compared_up_to: int = 100
+    """The largest size at which the peers run too."""
+    cold: int = 50
+    faulty: int = 30
+    settle: float = 3
+    idle: float = 10
+    restarts: int = 3
+    limit: float = 45
+    fault: float = 60
+    fault_settle: float = 10
+    simulated: tuple[int, ...] = PAPER_SIZES
+    growth: tuple[int, ...] = (100, 1000, 3000, 10_000)
+    is_small: bool = False
+
+    @classmethod
+    def fit(cls, cores: int, memory: int) -> Scale:
+        """Return the scale that machines with this many cores and bytes of memory reach together."""
+        room = min(2 * _MEMBERS_PER_CORE * cores, int(memory / _BYTES_PER_MEMBER))
+        compared = min(_MEMBERS_PER_CORE * cores, room)
+        nodes = max(size for size in (10, 20, 50, 100) if size <= max(10, compared))
+        reached = [size for size in (50, 100, 200, 500, *PAPER_SIZES) if nodes < size <= room]
+        larger = tuple(size for size in reached if size in PAPER_SIZES) or tuple(reached[-1:])
+        return cls(nodes, larger, compared, cold=min(50, nodes), faulty=min(30, nodes))
+
+
+SMALL = Scale(
+    nodes=7,
+    larger=(10,),
+    compared_up_to=7,
+    cold=6,
+    faulty=7,
+    settle=0.3,
+    idle=1,
+    restarts=1,
+    limit=30,
+    fault=12,
+    fault_settle=1,
+    simulated=(30,),
+    growth=(30, 60),
+    is_small=True,
+)
+"""Shows only that everything works."""
+
+
+@dataclass(frozen=True, slots=True)
+class Setup:
+    """What to measure, where, and the directory for the results."""
+
+    out: Path
+    scale: Scale
+    peers: Sequence[str] = PEERS
+    inventory: Path | None = None
+    jobs: int = 2
+    """The number of simulations that run at once."""
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One command. A step of ``rapid bench run`` has ``runs``: experiment, peer, size and number of each."""
+
+    name: str
+    command: tuple[str, ...]
+    seconds: float
+    runs: tuple[tuple[str, str, int, int], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """Steps of a part, of which ``jobs`` run at once."""
+
+    part: str
+    steps: tuple[Step, ...]
+    jobs: int = 1
+
+    @property
+    def seconds(self) -> float:
+        """The estimated duration."""
+        durations = [step.seconds for step in self.steps]
+        return max(*durations, sum(durations) / self.jobs)
+
+
+Batches = Iterator[tuple[Sequence[Step], int]]
+"""The steps and the jobs of each batch."""
+
+
+def _python(module: str, options: str = "") -> tuple[str, ...]:
+    return sys.executable, "-m", module, *options.split()
+
+
+def _bench(
+    setup: Setup,
+    part: str,
+    experiments: Sequence[str],
+    peers: Sequence[str],
+    nodes: int,
+    number: int,
+    seconds: float,
+    **overrides: float,
+) -> Step:
+    """Return the step that adds run ``number`` of these experiments. ``seconds`` is for one run."""
+    scale = setup.scale
+    options = {
+        "nodes": nodes,
+        "runs": number,
+        "settle": scale.settle,
+        "window": scale.idle,
+        "restarts": scale.restarts,
+        "fault": scale.fault,
+        "limit": scale.limit,
+    } | overrides
+    command = _python("rapid", f"bench run {' '.join(experiments)} --resume --peers={','.join(peers)}")
+    command += tuple(f"--{name}={value:g}" for name, value in options.items())
+    command += (f"--db={setup.out / part / RESULTS}",)
+    if setup.inventory is not None:
+        command += (f"--inventory={setup.inventory}",)
+    runs = tuple(product(experiments, peers, [nodes], [number]))
+    return Step(f"{experiments[0]}-{peers[0]}-{nodes}-{number}", command, seconds * len(runs), runs)
+
+
+def _plain(setup: Setup, number: int) -> Batches:
+    yield [_bench(setup, "plain", ["lifecycle-long"], OURS, setup.scale.nodes, number, 53)], 1
+
+
+def _peers(setup: Setup, number: int) -> Batches:
+    if setup.peers:
+        yield [_bench(setup, "peers", ["lifecycle-long"], setup.peers, setup.scale.nodes, number, 73)], 1
+
+
+def _larger(setup: Setup, number: int) -> Batches:
+    for nodes in setup.scale.larger:
+        peers = [*OURS, *setup.peers] if nodes <= setup.scale.compared_up_to else OURS
+        # the paper kills ten members, and its peers need minutes to bootstrap
+        options = {"fraction": 10 / nodes, "limit": 400} if nodes in PAPER_SIZES else {"limit": 120}
+        yield [_bench(setup, "larger", ["lifecycle"], peers, nodes, number, 35 + nodes / 10, **options)], 1
+
+
+def _faults(setup: Setup, number: int) -> Batches:
+    scale = setup.scale
+    seconds = scale.fault + 2 * scale.fault_settle + scale.faulty / 2
+
+    def step(experiments: Sequence[str], peers: Sequence[str]) -> Step:
+        options = {"settle": scale.fault_settle}
+        return _bench(setup, "faults", experiments, peers, scale.faulty, number, seconds, **options)
+
+    if setup.inventory is not None:
+        yield [step(FAULTS, [*OURS, *setup.peers])], 1
+        return
+    # timers dominate these runs, so eight clusters share the machine; ours cost most, and are kept apart
+    light = [*setup.peers[: len(OURS)]]
+    others = setup.peers[len(OURS) :]
+    for pair in (*zip_longest(OURS, light), *zip_longest(others[::2], others[1::2])):
+        steps = [step([fault], [peer]) for peer in pair if peer is not None for fault in FAULTS]
+        yield steps, len(steps)
+
+
+def _cold(setup: Setup, number: int) -> Batches:
+    yield [_bench(setup, "cold", ["bootstrap-cold"], [*OURS, *setup.peers], setup.scale.cold, number, 9)], 1
+
+
+def _calls(setup: Setup, number: int) -> Batches:
+    options = f"--json --rounds=1 --seconds={0.2 if setup.scale.is_small else 1.5}"
+    _, *command = _python("benchmarks.calls.latency", options)
+    python = CALLS_PYTHON if "casty" in setup.peers and CALLS_PYTHON.exists() else sys.executable
+    yield [Step(f"latency-{number}", (str(python), *command), 15)], 1
+
+
+def _hand_off(setup: Setup, number: int) -> Batches:
+    cases = [(3, 2)] if setup.scale.is_small else [(4, 20), (30, 20)]
+    for members, moves in cases:
+        command = _python("benchmarks.calls.moving", f"--json --settle=0.5 --{members=} --{moves=}")
+        yield [Step(f"moving-{members}-{number}", command, 12 + members / 3)], 1
+
+
+def _placement(setup: Setup, number: int) -> Batches:
+    options = "--repeat=2 --most=20" if setup.scale.is_small else "--repeat=5"
+    yield [Step("sizes", _python("benchmarks.declarative", f"sizes {options}"), 45)], 1
+    yield [Step("tight", _python("benchmarks.declarative", f"tight --zones {options}"), 25)], 1
+
+
+def _application(setup: Setup, part: str, name: str, module: str, options: str, seconds: float) -> Step:
+    return Step(name, (*_python(module, options), f"--out={setup.out / part / name}"), seconds)
+
+
+def _discovery(setup: Setup, number: int) -> Batches:
+    peers = ["rapid-embedded", *(peer for peer in setup.peers if peer != "zookeeper")][:3]
+    options = f"--peers={','.join(peers)} --settle=3 --before=5 --after=20 --backends=50 --failures=10"
+    if setup.scale.is_small:
+        options += " --settle=0.3 --before=1 --after=7 --backends=5 --failures=1 --rate=50"
+    module = "benchmarks.applications.discovery"
+    yield [_application(setup, "discovery", f"run-{number}", module, options, 36 * len(peers))], 1
+
+
+def _datastore(setup: Setup, number: int) -> Batches:
+    options = "--settle=3 --before=8 --after=30"
+    if setup.scale.is_small:
+        options = "--settle=1 --before=1 --after=2 --servers=10 --rate=20"
+    module = "benchmarks.applications.datastore"
+    yield [_application(setup, "datastore", f"run-{number}", module, options, 92)], 1
+
+
+def _exclusive(setup: Setup, number: int) -> Batches:
+    systems = ["exclusive", "plain", *["election"] * ("zookeeper" in setup.peers)]
+    options = "--members=3 --settle=0.3 --window=0.3 --stop=1 --cut=1" if setup.scale.is_small else ""
+    module = "benchmarks.exclusive.faults"
+    # timers dominate these runs too
+    steps = [
+        _application(setup, "exclusive", f"{system}-{number}", module, f"--systems={system} {options}", 80)
+        for system in systems
+    ]
+    yield steps, len(steps)
+
+
+def _simulated(setup: Setup, number: int) -> Batches:
+    smallest = setup.scale.simulated[0]
+    cases = [
+        *((name, smallest, 35) for name in SIMULATED_FAULTS),
+        ("crash", smallest, 12),
+        *(("bootstrap", nodes, nodes / 300) for nodes in setup.scale.simulated),
+    ]
+    steps = [
+        Step(
+            f"{name}-{nodes}-{voters}",
+            _python("benchmarks.paper.simulations", f"{name} --{nodes=} --{voters=}"),
+            seconds,
+        )
+        for name, nodes, seconds in cases
+        for voters in VOTERS
+    ]
+    yield steps, setup.jobs
+
+
+def _growth(setup: Setup, number: int) -> Batches:
+    steps = [
+        Step(
+            f"load-{nodes}-{voters}",
+            _python("rapid", f"simulate load --json --{nodes=} --{voters=}"),
+            2 + nodes / 30,
+        )
+        for nodes in sorted(setup.scale.growth, reverse=True)
+        for voters in VOTERS
+    ]
+    yield steps, setup.jobs
+
+
+def _studies(setup: Setup, number: int) -> Batches:
+    size = f"--json --nodes={100 if setup.scale.is_small else 1000}"
+    count = 1 if setup.scale.is_small else 20
+    steps = [
+        Step(
+            f"conflicts-{failed}",
+            _python("rapid", f"simulate conflicts {size} --l=4 --{failed=} --repetitions={count}"),
+            15 + 6 * failed,
+        )
+        for failed in (16, 8, 4, 2)
+    ]
+    steps.append(Step("spectrum", _python("rapid", f"simulate spectrum {size} --clusters={count}"), 8))
+    yield steps, setup.jobs
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """A part that can be chosen by name. One that ``repeats`` runs once in each round."""
+
+    what: str
+    plan: Callable[[Setup, int], Batches]
+    repeats: bool = True
+
+
+PARTS = {
+    "plain": Part("bootstrap, idle, crash, freeze and restarts of a plain program", _plain),
+    "peers": Part("the same for the other libraries", _peers),
+    "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
+    "faults": Part("packet loss and flip-flop; needs root", _faults),
+    "cold": Part("bootstrap including the start of the processes", _cold),
+    "calls": Part("latency and throughput of calls", _calls),
+    "hand-off": Part("the longest call while a shard moves", _hand_off),
+    "placement": Part("the time for a plan", _placement, repeats=False),
+    "discovery": Part("the paper's service discovery with nginx", _discovery),
+    "datastore": Part("the paper's transaction platform; needs root", _datastore),
+    "exclusive": Part("exclusive work under faults; needs root", _exclusive),
+    "simulated": Part("the paper's experiments at its sizes, simulated", _simulated, repeats=False),
+    "studies": Part("conflicting proposals and the spectrum, simulated", _studies, repeats=False),
+    "growth": Part("bootstrap and crash up to 10,000 members, simulated", _growth, repeats=False),
+}
+
+
+def plan_batches(setup: Setup, parts: Sequence[str], runs: int) -> Iterator[Batch]:
+    """Yield the batches in rounds, so that the systems alternate and every figure gets a first run early."""
+    for number in range(1, runs + 1):
+        for name, part in PARTS.items():
+            if name in parts and (part.repeats or number == 1):
+                for steps, jobs in part.plan(setup, number):
+                    if setup.scale.is_small:
+                        steps = [replace(step, seconds=step.seconds / 4) for step in steps]
+                    yield Batch(name, tuple(steps), jobs)

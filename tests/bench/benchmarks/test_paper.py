@@ -1,0 +1,226 @@
+"""``make paper``: its plan, its records, the report, and the tables of the docs."""
+
+import argparse
+import json
+from dataclasses import replace
+
+import pytest
+
+from benchmarks.paper import __main__ as command
+from benchmarks.paper import execute, install, plan, simulations
+from benchmarks.paper.documents import MARKED, rewrite_pages, write_report
+from benchmarks.paper.page import TABLES
+from benchmarks.paper.plan import PARTS, RESULTS, Part, Scale, Setup, Step, plan_batches
+from benchmarks.paper.records import Conditions, Record, is_done, read_records, write_record
+from benchmarks.paper.results import Results
+from benchmarks.paper.tables import MixedOrigins, format_number
+from rapid.bench.store import FAILED, MISSING, SPOILED, Plan, Store
+from rapid.cli import bench
+from tests.bench.fakes import ORIGIN, bootstrap_of_three, missing
+
+CONDITIONS = Conditions(ORIGIN.code, ORIGIN.machine, ORIGIN.python, None, "")
+
+
+def open_store(out, part):
+    (out / part).mkdir(exist_ok=True)
+    return Store(out / part / RESULTS)
+
+
+def add_bootstrap(out, part, system, origin=ORIGIN):
+    with open_store(out, part) as store:
+        bootstrap_of_three(store, store.session(origin), system)
+
+
+def add_simulation(out, conditions=CONDITIONS):
+    (out / "simulated").mkdir()
+    output = json.dumps({"nodes": 1000, "voters": 5, "values": {"seconds": 3.25, "sizes": 2}})
+    write_record(out / "simulated", Record("bootstrap-1000-5", ["python"], conditions, 1, 0, output, None))
+
+
+def report(out):
+    file, refused = write_report(Results(out))
+    return file.read_text().replace("\N{EN DASH}", "-"), refused
+
+
+class TestReport:
+    def test_published_measured_and_simulated_values_stand_side_by_side(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        add_bootstrap(tmp_path, "peers", "memberlist")
+        add_simulation(tmp_path, replace(CONDITIONS, machine="another"))
+        with open_store(tmp_path, "peers") as store:
+            missing(store, store.session(ORIGIN), "casty")
+        text, refused = report(tmp_path)
+        assert refused == []
+        assert (
+            "| members | source | rapid | rapid, five voters | memberlist | ZooKeeper | casty |\n"
+            "|---|---|---|---|---|---|---|\n"
+            "| 3 | measured | 2.5 | - | 2.5 | - | missing |\n"
+            "| 1,000 | paper | ~30 | ~38 | ~43 | ~33 | - |\n"
+            "| 1,000 | simulated | - | 3.2 | - | - | - |\n"
+        ) in text
+        assert "one run; commit aaaa; Abacus, 2 cores" in text
+        assert "others' CPU 33 % (at most 33 %)" in text
+        assert "- peers, casty: missing: install Go" in text
+
+    @pytest.mark.parametrize(
+        ("change", "problem"),
+        [({"code": "bbbb"}, "commits: aaaa (plain), bbbb (peers)"), ({"cores": 4}, "machines: Abacus, 2")],
+    )
+    def test_a_table_with_two_origins_is_refused(self, tmp_path, change, problem):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        add_bootstrap(tmp_path, "peers", "memberlist", replace(ORIGIN, **change))
+        text, refused = report(tmp_path)
+        assert f"'Bootstrap, s (figure 5)' would mix {problem}" in refused[0]
+        assert "| measured | 2.5" not in text
+        page = tmp_path / "page.md"
+        page.write_text(before := "<!-- figures: headline -->\nold\n<!-- end -->\n")
+        with pytest.raises(MixedOrigins):
+            rewrite_pages(Results(tmp_path), [page])
+        assert page.read_text() == before
+
+    def test_a_simulation_of_another_commit_is_refused_too(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        add_simulation(tmp_path, replace(CONDITIONS, code="bbbb"))
+        assert "aaaa (plain), bbbb (simulated)" in report(tmp_path)[1][0]
+
+    def test_failed_runs_are_counted_and_spoiled_ones_only_named(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        with open_store(tmp_path, "plain") as store:
+            for system, outcome, problem in (
+                ("rapid-embedded", FAILED, "timed out after 45 s: no view"),
+                ("rapid-embedded", SPOILED, "host b was lost"),
+                ("rapid-voters", FAILED, "timed out after 45 s: no view"),
+            ):
+                run = store.begin(store.session(ORIGIN), Plan("bootstrap", system, "1", 3, 2))
+                store.end(run, outcome, problem)
+        text, _ = report(tmp_path)
+        assert "| 3 | measured | 2.5; 1 of 2 failed | not within 45 s |" in text
+        assert "spoiled: host b was lost" in text
+
+    @pytest.mark.parametrize(
+        ("value", "text"), [(0.0132, "0.013"), (0.996, "1.0"), (9.97, "10"), (1, "1"), (24712.5, "24,712")]
+    )
+    def test_numbers_have_two_digits_and_no_exponent(self, value, text):
+        assert format_number(value) == text
+
+
+class TestPages:
+    def test_only_marked_tables_with_results_are_replaced(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        page = tmp_path / "page.md"
+        marked = (
+            f"<!-- figures: {name} -->\nold {name}\n<!-- end -->" for name in ("machine", "peers", "calls")
+        )
+        page.write_text("\n\nProse.\n\n".join(marked))
+        assert rewrite_pages(Results(tmp_path), [page]) == ["calls"]
+        text = page.read_text()
+        assert "| bootstrap of 3, s | 2.5 |" in text
+        assert "`make paper PARTS=plain`" in text
+        assert [text.count(each) for each in ("Prose.", "Abacus", "aaaa", "old ")] == [2, 1, 1, 1]
+        rewrite_pages(Results(tmp_path), [page])
+        assert page.read_text() == text
+
+    def test_each_table_has_one_place_in_the_docs(self):
+        names = [match["name"] for page in command.PAGES for match in MARKED.finditer(page.read_text())]
+        assert sorted(names) == sorted([*TABLES, "machine"])
+
+
+class TestPlan:
+    @pytest.mark.parametrize(
+        ("cores", "gigabytes", "nodes", "larger"),
+        [(2, 24, 100, (200,)), (1, 2, 20, ()), (6, 48, 100, (500,)), (200, 400, 100, (1000, 1500, 2000))],
+    )
+    def test_sizes_follow_from_the_machines(self, cores, gigabytes, nodes, larger):
+        scale = Scale.fit(cores, gigabytes * 10**9)
+        assert (scale.nodes, scale.larger) == (nodes, larger)
+
+    @pytest.mark.parametrize("inventory", [None, "hosts.yml"])
+    def test_rapid_bench_accepts_each_command_and_each_run_is_planned_once(self, tmp_path, inventory):
+        parser = argparse.ArgumentParser()
+        bench.configure(parser)
+        setup = Setup(tmp_path, Scale.fit(200, 10**12), inventory=inventory)
+        steps = [step for batch in plan_batches(setup, list(PARTS), 2) for step in batch.steps if step.runs]
+        for step in steps:
+            assert str(parser.parse_args(step.command[4:]).inventory) == str(inventory)
+        runs = [run for step in steps for run in step.runs]
+        # six systems twice: four sizes of the lifecycle, four faults and the cold bootstrap
+        assert len(runs) == len(set(runs)) == 6 * 2 * (4 + 4 + 1)
+
+    def test_every_part_has_its_first_run_before_any_has_its_second(self, tmp_path):
+        batches = plan_batches(Setup(tmp_path, Scale()), ["growth", "calls", "plain"], 2)
+        assert [batch.part for batch in batches] == ["plain", "calls", "growth", "plain", "calls"]
+
+    def test_a_failed_run_is_not_repeated_but_a_missing_peer_is(self, tmp_path):
+        with open_store(tmp_path, "peers") as store:
+            for system, outcome in (("casty", FAILED), ("kinship", MISSING)):
+                store.end(store.begin(store.session(ORIGIN), Plan("idle", system, "1", 3, 1)), outcome)
+        steps = [Step("", (), 1, (("idle", system, 3, 1),)) for system in ("casty", "kinship")]
+        assert [is_done(tmp_path / "peers", step) for step in steps] == [True, False]
+
+
+class TestCommand:
+    @pytest.fixture
+    def run(self, tmp_path, monkeypatch):
+        """Run the command with one part, whose steps are shell scripts. Return the exit status."""
+        monkeypatch.setattr(command, "install", lambda *_: ["casty: no Python 3.12"])
+        monkeypatch.setattr(command.signal, "signal", lambda *_: None)
+
+        def run(*scripts, options="", code="aaaa", seconds=1):
+            steps = [
+                Step(f"step-{number}", ("sh", "-c", f"cd '{tmp_path}'; {script}"), seconds)
+                for number, script in enumerate(scripts)
+            ]
+            part = Part("", lambda *_: (([step], 1) for step in steps), repeats=False)
+            monkeypatch.setitem(plan.PARTS, "cold", part)
+            monkeypatch.setattr(command, "origin", lambda _: replace(ORIGIN, code=code))
+            return command.main(["--parts=cold", f"--out={tmp_path}", *options.split()])
+
+        return run
+
+    def test_a_failed_step_is_named_and_only_it_runs_again(self, run, tmp_path):
+        scripts = ("test -e mended || { echo no nginx >&2; exit 3; }", "echo ran >>count")
+        assert run(*scripts) == 1
+        text = (tmp_path / "report.md").read_text()
+        assert "cold, step-0: exit status 3: no nginx" in text
+        assert "missing: casty: no Python 3.12" in text
+        (tmp_path / "mended").touch()
+        assert run(*scripts) == 0
+        assert (tmp_path / "count").read_text() == "ran\n"
+
+    def test_results_of_another_commit_stay_until_they_are_discarded(self, run, tmp_path, capsys):
+        assert run("true") == 0
+        assert run("true", code="bbbb") == 2
+        assert "the code aaaa, but now it is bbbb" in capsys.readouterr().err
+        assert run("true", code="bbbb", options="--again") == 0
+        assert [record.conditions.code for record in read_records(tmp_path / "cold")] == ["bbbb"]
+
+    def test_a_step_beyond_the_time_budget_is_skipped(self, run, tmp_path, capsys):
+        run("touch ran", options="--minutes=1", seconds=61)
+        assert not (tmp_path / "ran").exists()
+        assert "skipped" in capsys.readouterr().out
+
+    def test_a_step_that_hangs_is_ended(self, run, monkeypatch, capsys):
+        monkeypatch.setattr(execute, "_SETUP", 0.05)
+        assert run("exec sleep 3600", seconds=0) == 1
+        assert "timed out" in capsys.readouterr().err
+
+    def test_a_report_without_results_is_an_error(self, run, capsys):
+        assert run(options="--report") == 2
+        assert "has no results" in capsys.readouterr().err
+
+
+def test_a_program_that_cannot_be_installed_is_named(monkeypatch):
+    monkeypatch.setattr(install.shutil, "which", lambda *_, **__: None)
+    monkeypatch.setattr(install, "build", lambda *_: {"casty": "no Python 3.12"})
+    assert install.install(["discovery"], ["casty"]) == [
+        "nginx: not installed; on Debian, as root: apt-get install nginx-light",
+        "casty: no Python 3.12",
+    ]
+
+
+def test_a_simulated_fault_is_exact_only_if_the_faulty_member_was_removed(monkeypatch):
+    monkeypatch.setattr(simulations, "STABLE_SECONDS", 1.0)
+    monkeypatch.setattr(simulations, "FAULT_SECONDS", 0.5)
+    assert simulations.fault("flipflop-in", 12, 5, 1) == {"exact": 0}
+    monkeypatch.setattr(simulations, "FAULT_SECONDS", 15.0)
+    assert simulations.fault("flipflop-in", 12, 5, 1)["exact"] == 1
