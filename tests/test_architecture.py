@@ -67,6 +67,7 @@ class Sources:
         self.trees = {
             self._name(package, file): ast.parse(file.read_text(encoding="utf-8"), str(file))
             for file in sorted(package.rglob("*.py"))
+            if ".build" not in file.parts  # the environments of the benchmarks' peers
         }
         self._packages = {self._name(package, file) for file in package.rglob("__init__.py")}
         self.root = package.name
