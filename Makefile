@@ -7,6 +7,9 @@ PYTEST_FLAGS ?=
 # processes that share the tests; three keep two cores busy, since many tests wait. 0: all in one, for a debugger
 WORKERS ?= 3
 OPTIONS ?=
+# for `make paper`: the hosts that run the clusters, and the parts to run; this machine and all parts by default
+INVENTORY ?=
+PARTS ?=
 # seconds for the long checks: first the tests marked so, then random worlds for what is left
 BUDGET ?= 3600
 SEEDS ?= 0-999999
@@ -47,6 +50,7 @@ EXTRAS_dev := [all]
 EXTRAS_failover := [agent,cron]
 EXTRAS_fuzz := [all]
 EXTRAS_mutants := [all]
+EXTRAS_paper := [analysis,bench,declarative]
 
 # what `make install` installs
 CI_GROUPS := dev docs lint package
@@ -74,6 +78,7 @@ help:
 	@echo "make quick        the tests of the protocol core, in a minute or two; for a first change"
 	@echo "make demo         30 processes form a cluster, 5 are killed, the others agree"
 	@echo "make bench-smoke  every benchmark once, with few processes, and a report"
+	@echo "make paper        the paper's experiments and all figures of the manual; INVENTORY=hosts.yml, PARTS=..., OPTIONS=--help"
 	@echo "make service-discovery  nginx behind the views of several libraries; OPTIONS=... for it"
 	@echo "make datastore    a store around a black hole, as root; OPTIONS=... for it"
 	@echo "make exclusive    who does exclusive work while faults occur, as root; OPTIONS=... for it"
@@ -115,6 +120,11 @@ bench-smoke: $(VENV)/.installed-bench
 		--peers rapid,rapid-embedded,kinship --simulated 100 \
 		--settle 0.2 --window 1 --restarts 1 --db build/bench-smoke.sqlite
 	$(BIN)/rapid bench report build/bench-smoke.sqlite --out build/bench-smoke
+
+# see docs/benchmarking.md; the report comes to build/paper
+.PHONY: paper
+paper: $(VENV)/.installed-paper
+	$(BIN)/python -m benchmarks.paper $(if $(INVENTORY),--inventory "$(INVENTORY)") $(PARTS:%=--parts %) $(OPTIONS)
 
 # see benchmarks/README.md; the figures and tables come to build/applications
 service-discovery: $(VENV)/.installed-bench
@@ -282,7 +292,7 @@ clean:
 # what all steps of .ci/run need, at once: uv takes seconds for what takes pip minutes
 install: $(VENV)/.uv
 	$(UV) pip install --quiet --python $(BIN)/python --editable '.[all]' $(CI_GROUPS:%=--group %)
-	touch $(CI_GROUPS:%=$(VENV)/.installed-%) $(VENV)/.installed-bench
+	touch $(CI_GROUPS:%=$(VENV)/.installed-%) $(VENV)/.installed-bench $(VENV)/.installed-paper
 
 $(VENV)/.uv: $(VENV)/.made
 	$(PIP) install 'uv>=0.8'
@@ -297,5 +307,5 @@ $(VENV)/.made:
 # pip knows groups since 25.1; what comes with Python may be older
 $(VENV)/.installed-%: $(VENV)/.made pyproject.toml
 	$(PIP) install 'pip>=25.1'
-	$(PIP) install --editable '.$(EXTRAS_$*)' $(if $(filter-out bench cli,$*),--group $*)
+	$(PIP) install --editable '.$(EXTRAS_$*)' $(if $(filter-out bench cli paper,$*),--group $*)
 	@touch $@
