@@ -76,7 +76,9 @@ async def backend(fleet: Fleet, peer: Peer, address: str, seed: str) -> tuple[Ag
     """Start a web server and its member, which waits to be released."""
     http = http_address(address)
     server = await fleet.launch([sys.executable, "-m", "benchmarks.applications.backend", http], http)
-    extra = ["--wait", "--exit-with-stdin", "--no-members"]
+    extra = ["--wait", "--exit-with-stdin"]
+    if peer.lists_members:
+        extra.append("--no-members")
     if peer.name == "rapid":
         extra += ["--metadata", "role=backend", "--metadata", f"http={http}"]
     member = await fleet.launch(peer.command(address, [seed], *extra), address)
