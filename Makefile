@@ -124,7 +124,7 @@ bench-smoke: $(VENV)/.installed-bench
 # see docs/benchmarking.md; the report comes to build/paper
 .PHONY: paper
 paper: $(VENV)/.installed-paper
-	$(BIN)/python -m benchmarks.paper $(if $(INVENTORY),--inventory "$(INVENTORY)") $(PARTS:%=--parts %) $(OPTIONS)
+	$(BIN)/python -m benchmarks.paper $(if $(INVENTORY),--inventory "$(INVENTORY)") $(addprefix --parts ,$(PARTS)) $(OPTIONS)
 
 # see benchmarks/README.md; the figures and tables come to build/applications
 service-discovery: $(VENV)/.installed-bench
@@ -161,10 +161,9 @@ network: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -m network $(PYTEST_FLAGS)
 	$(BIN)/python -m tests.network.nemesis $(OPTIONS)
 
-# OTHER=python3.13 also tries a host with that interpreter
 .PHONY: many-hosts
 many-hosts: $(VENV)/.installed-dev $(OPENSSH)/.installed
-	OPENSSH=$(OPENSSH) OTHER=$(OTHER) $(BIN)/python -m pytest -m many_hosts --verbose --capture=no \
+	OPENSSH=$(OPENSSH) $(BIN)/python -m pytest -m many_hosts --verbose --capture=no \
 		--timeout 600 $(PYTEST_FLAGS) tests/bench/hosts
 
 # the server is only unpacked, so that no service starts and no host key or account is created
