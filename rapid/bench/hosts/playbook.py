@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from rapid.bench.hosts.remote.workspace import kill_marked
 from rapid.errors import MissingExtraError
 
 _PLAYBOOKS = Path(__file__).parent / "playbooks"
@@ -97,4 +98,7 @@ def run_playbook(name: str, inventory: Path, variables: Mapping[str, object]) ->
             running.result()
         finally:
             cancelled.set()
+            thread.shutdown()
+            # Ansible's workers have sessions of their own, which a cancellation does not reach
+            kill_marked("environ", f"ANSIBLE_HOME={scratch}")
     return outcome

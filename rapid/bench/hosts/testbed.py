@@ -19,6 +19,7 @@ from rapid.bench.hosts.deployment import Host, RemoteDeployment
 from rapid.bench.hosts.inventory import read_inventory
 from rapid.bench.hosts.link import gather
 from rapid.bench.hosts.playbook import run_playbook
+from rapid.bench.hosts.remote.workspace import SHELL
 from rapid.bench.hosts.wheels import Platform
 from rapid.bench.origin import Origin
 from rapid.bench.peers import Peer, build
@@ -137,6 +138,7 @@ class RemoteTestbed:
             },
             # Ansible's temporary files lie in the workspace, so that the worker removes them too
             "ansible_remote_tmp": f"{{{{ {own}.workspace }}}}",
+            "ansible_shell_executable": f"{{{{ {own}.workspace }}}}/{SHELL}",
             "ansible_python_interpreter": f"{{{{ {own}.python }}}}",
             "ansible_ssh_args": f"{{{{ {own}.ssh_args }}}}",
             "ansible_become": False,

@@ -213,7 +213,8 @@ class Benchmark:
         assert self.process.wait() == status, self.output
         assert "Traceback" not in self.output, self.output
         if status >= 0:
-            assert not [*(self.directory / "home").iterdir(), *(self.directory / "tmp").iterdir()]
+            left = [*(self.directory / "home").iterdir(), *(self.directory / "tmp").iterdir()]
+            assert not left, left
         return self.output
 
 
@@ -263,7 +264,7 @@ class Lab:
     def assert_clean(self, seconds: float = 5) -> None:
         with suppress(AssertionError):
             wait_until(lambda: not self.traces(), "", seconds)
-        assert self.traces() == []
+        assert not (left := self.traces()), "left behind:\n" + "\n".join(left)
 
     def stop_benchmarks(self) -> None:
         while self.benchmarks:

@@ -12,9 +12,15 @@ import tarfile
 import tempfile
 from contextlib import suppress
 from pathlib import Path
+from typing import Literal
 
 from rapid.bench.hosts.remote.packet_filter import remove_table
 
+SHELL = "sh"
+"""The shell of Ansible's commands, a link in the workspace.
+
+Ansible may outlive a killed controller. Without its shell, it cannot create a removed workspace again.
+"""
 _PREFIX = "rapid-bench-"
 _MARKER = "BENCHMARK_WORKSPACE"
 """An environment variable of every process of the benchmark, by which orphans are found."""
@@ -36,6 +42,7 @@ class Workspace:
             self._lock = (self.path / "lock.new").open("w")
             fcntl.flock(self._lock, fcntl.LOCK_EX)
             (self.path / "lock.new").rename(self.path / "lock")
+            (self.path / SHELL).symlink_to("/bin/sh")
             # Ansible logs in without sudo, and must reach the directory
             if "SUDO_UID" in os.environ and os.geteuid() == 0:
                 os.chown(self.path, int(os.environ["SUDO_UID"]), -1)
@@ -106,6 +113,20 @@ class Workspace:
         _remove(self.path)
 
 
+def kill_marked(where: Literal["cmdline", "environ"], mark: str) -> None:
+    """Kill the processes that have this argument or ``NAME=value``, and those that they start meanwhile."""
+    killed: set[Path] = set()
+    while True:
+        before = len(killed)
+        for process in set(Path("/proc").glob("[0-9]*")) - killed:
+            with suppress(OSError):
+                if os.fsencode(mark) in (process / where).read_bytes().split(b"\0"):
+                    os.kill(int(process.name), signal.SIGKILL)
+                    killed.add(process)
+        if len(killed) == before:
+            return
+
+
 def _link_interpreter(environment: Path) -> None:
     """Complete a virtual environment without the module venv, which some systems package separately."""
     interpreter = Path(sys.executable).resolve()
@@ -134,12 +155,11 @@ def _remove_if_abandoned(path: Path) -> None:
 
 
 def _remove(path: Path) -> None:
-    marker = f"{_MARKER}={path}".encode()
-    for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            if marker in (process / "environ").read_bytes().split(b"\0"):
-                os.kill(int(process.name), signal.SIGKILL)
+    (path / SHELL).unlink(missing_ok=True)
+    kill_marked("cmdline", str(path / SHELL))
+    kill_marked("environ", f"{_MARKER}={path}")
     try:
         _release_table(path)
     finally:
-        shutil.rmtree(path)
+        # under its old name, a transfer could add a file during the removal
+        shutil.rmtree(path.rename(f"{path}-removed"))
