@@ -58,7 +58,15 @@ class Workspace:
             name: value for name, value in os.environ.items() if not name.startswith(("RAPID_", "PYTHON"))
         }
         path = f"{self.software}/java/bin:{os.environ.get('PATH', os.defpath)}"
-        return {**kept, _MARKER: str(self.path), "TMPDIR": str(self.path), "PATH": path}
+        # Java ignores TMPDIR, and would leave its performance counters in /tmp
+        java = f'{kept.get("JAVA_TOOL_OPTIONS", "")} -XX:+PerfDisableSharedMem "-Djava.io.tmpdir={self.path}"'
+        return {
+            **kept,
+            _MARKER: str(self.path),
+            "TMPDIR": str(self.path),
+            "PATH": path,
+            "JAVA_TOOL_OPTIONS": java,
+        }
 
     def claim_table(self) -> str:
         """Return the name of this workspace's nftables table, and note that it may exist from now on."""
