@@ -100,6 +100,8 @@ VOTERS_LEVEL = 2
 """The first level with members that do not vote, and with updates."""
 VALUES_LEVEL = 3
 """The first level with agreed values."""
+SPONSOR_LEVEL = 3
+"""The first level at which joiners probe each other, and members without a vote forward decisions."""
 RECOVERY_LEVEL = 3
 """The first level with seats, and with leases through members that do not vote."""
 LEVEL_KEY = "rapid.level"

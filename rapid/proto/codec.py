@@ -35,11 +35,13 @@ from rapid.proto.values import (
 )
 from rapid.protocol.catch_up import CUTS_LIMIT
 from rapid.protocol.messages import (
+    JOINERS_LIMIT,
     Admitted,
     ConfigurationRequest,
     Cuts,
     Decided,
     GossipBatch,
+    Joiners,
     JoinerUnreachable,
     JoinReply,
     JoinRequest,
@@ -248,6 +250,7 @@ def _pack_join_reply(message: JoinReply) -> pb.JoinReply:
         cluster_name=message.cluster_name,
         hold=values.hold(message.hold),
         remembers=message.remembers,
+        crowd=message.crowd,
     )
 
 
@@ -270,6 +273,7 @@ def _unpack_join_reply(raw: pb.JoinReply, sender: Endpoint) -> JoinReply:
         cluster_name=read_name(raw.cluster_name),
         hold=values.read_hold(raw),
         remembers=raw.remembers,
+        crowd=raw.crowd,
     )
 
 
@@ -292,6 +296,21 @@ def _unpack_observe_request(raw: pb.ObserveRequest, sender: Endpoint) -> Observe
         raw.relay,
         cluster_name=read_name(raw.cluster_name),
     )
+
+
+def _pack_joiners(message: Joiners) -> pb.Joiners:
+    return pb.Joiners(
+        cluster_id=message.cluster_id,
+        version=message.version,
+        members=map(values.member, message.members),
+        verified=message.verified,
+        checked=message.checked,
+    )
+
+
+def _unpack_joiners(raw: pb.Joiners, sender: Endpoint) -> Joiners:
+    members = tuple(map(values.read_member, bounded(raw.members, JOINERS_LIMIT)))
+    return Joiners(sender, *_version_of(raw), members, raw.verified, raw.checked)
 
 
 def _pack_admitted(message: Admitted) -> pb.Admitted:
@@ -412,7 +431,9 @@ def _unpack_lease(raw: pb.Lease, sender: Endpoint) -> Lease:
     return Lease(sender, *_version_of(raw), raw.number, age, raw.settled, raw.installed)
 
 
-def _version_of(raw: pb.LeaseRequest | pb.LeaseQuery | pb.LeaseGrant | pb.Lease) -> tuple[ClusterId, int]:
+def _version_of(
+    raw: pb.LeaseRequest | pb.LeaseQuery | pb.LeaseGrant | pb.Lease | pb.Joiners,
+) -> tuple[ClusterId, int]:
     return read_identifier(ClusterId, raw.cluster_id), read_version(raw.version)
 
 
@@ -569,6 +590,7 @@ _PACK: dict[type[Any], tuple[str, Callable[[Any], Any]]] = {
     JoinRequest: ("join_request", _pack_join_request),
     JoinReply: ("join_reply", _pack_join_reply),
     ObserveRequest: ("observe_request", _pack_observe_request),
+    Joiners: ("joiners", _pack_joiners),
     Admitted: ("admitted", _pack_admitted),
     JoinerUnreachable: ("joiner_unreachable", _pack_joiner_unreachable),
     Restarted: ("restarted", _pack_restarted),
@@ -591,6 +613,7 @@ _UNPACK: dict[str, Callable[[Any, Endpoint], Message]] = {
     "join_request": _unpack_join_request,
     "join_reply": _unpack_join_reply,
     "observe_request": _unpack_observe_request,
+    "joiners": _unpack_joiners,
     "admitted": _unpack_admitted,
     "joiner_unreachable": _unpack_joiner_unreachable,
     "restarted": _unpack_restarted,

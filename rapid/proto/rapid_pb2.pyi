@@ -41,7 +41,7 @@ class Header(_message.Message):
     def __init__(self, kind: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., k: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
 
 class Message(_message.Message):
-    __slots__ = ("probe", "probe_ack", "join_request", "join_reply", "observe_request", "admitted", "restarted", "leaving", "gossip_batch", "decided", "configuration_request", "cuts", "snapshot", "new_cluster_forced", "joiner_unreachable", "update_request", "lease_request", "lease_query", "lease_grant", "lease")
+    __slots__ = ("probe", "probe_ack", "join_request", "join_reply", "observe_request", "admitted", "restarted", "leaving", "gossip_batch", "decided", "configuration_request", "cuts", "snapshot", "new_cluster_forced", "joiner_unreachable", "update_request", "lease_request", "lease_query", "lease_grant", "lease", "joiners")
     PROBE_FIELD_NUMBER: _ClassVar[int]
     PROBE_ACK_FIELD_NUMBER: _ClassVar[int]
     JOIN_REQUEST_FIELD_NUMBER: _ClassVar[int]
@@ -62,6 +62,7 @@ class Message(_message.Message):
     LEASE_QUERY_FIELD_NUMBER: _ClassVar[int]
     LEASE_GRANT_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
+    JOINERS_FIELD_NUMBER: _ClassVar[int]
     probe: Probe
     probe_ack: ProbeAck
     join_request: JoinRequest
@@ -82,7 +83,8 @@ class Message(_message.Message):
     lease_query: LeaseQuery
     lease_grant: LeaseGrant
     lease: Lease
-    def __init__(self, probe: _Optional[_Union[Probe, _Mapping]] = ..., probe_ack: _Optional[_Union[ProbeAck, _Mapping]] = ..., join_request: _Optional[_Union[JoinRequest, _Mapping]] = ..., join_reply: _Optional[_Union[JoinReply, _Mapping]] = ..., observe_request: _Optional[_Union[ObserveRequest, _Mapping]] = ..., admitted: _Optional[_Union[Admitted, _Mapping]] = ..., restarted: _Optional[_Union[Restarted, _Mapping]] = ..., leaving: _Optional[_Union[Leaving, _Mapping]] = ..., gossip_batch: _Optional[_Union[GossipBatch, _Mapping]] = ..., decided: _Optional[_Union[Decided, _Mapping]] = ..., configuration_request: _Optional[_Union[ConfigurationRequest, _Mapping]] = ..., cuts: _Optional[_Union[Cuts, _Mapping]] = ..., snapshot: _Optional[_Union[Snapshot, _Mapping]] = ..., new_cluster_forced: _Optional[_Union[NewClusterForced, _Mapping]] = ..., joiner_unreachable: _Optional[_Union[JoinerUnreachable, _Mapping]] = ..., update_request: _Optional[_Union[UpdateRequest, _Mapping]] = ..., lease_request: _Optional[_Union[LeaseRequest, _Mapping]] = ..., lease_query: _Optional[_Union[LeaseQuery, _Mapping]] = ..., lease_grant: _Optional[_Union[LeaseGrant, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ...) -> None: ...
+    joiners: Joiners
+    def __init__(self, probe: _Optional[_Union[Probe, _Mapping]] = ..., probe_ack: _Optional[_Union[ProbeAck, _Mapping]] = ..., join_request: _Optional[_Union[JoinRequest, _Mapping]] = ..., join_reply: _Optional[_Union[JoinReply, _Mapping]] = ..., observe_request: _Optional[_Union[ObserveRequest, _Mapping]] = ..., admitted: _Optional[_Union[Admitted, _Mapping]] = ..., restarted: _Optional[_Union[Restarted, _Mapping]] = ..., leaving: _Optional[_Union[Leaving, _Mapping]] = ..., gossip_batch: _Optional[_Union[GossipBatch, _Mapping]] = ..., decided: _Optional[_Union[Decided, _Mapping]] = ..., configuration_request: _Optional[_Union[ConfigurationRequest, _Mapping]] = ..., cuts: _Optional[_Union[Cuts, _Mapping]] = ..., snapshot: _Optional[_Union[Snapshot, _Mapping]] = ..., new_cluster_forced: _Optional[_Union[NewClusterForced, _Mapping]] = ..., joiner_unreachable: _Optional[_Union[JoinerUnreachable, _Mapping]] = ..., update_request: _Optional[_Union[UpdateRequest, _Mapping]] = ..., lease_request: _Optional[_Union[LeaseRequest, _Mapping]] = ..., lease_query: _Optional[_Union[LeaseQuery, _Mapping]] = ..., lease_grant: _Optional[_Union[LeaseGrant, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., joiners: _Optional[_Union[Joiners, _Mapping]] = ...) -> None: ...
 
 class Endpoint(_message.Message):
     __slots__ = ("host", "port")
@@ -296,7 +298,7 @@ class JoinRequest(_message.Message):
     def __init__(self, node_id: _Optional[bytes] = ..., protocol: _Optional[int] = ..., k: _Optional[int] = ..., h: _Optional[int] = ..., l: _Optional[int] = ..., expected_cluster_id: _Optional[bytes] = ..., attempt: _Optional[int] = ..., candidate: _Optional[bool] = ..., cluster_name: _Optional[str] = ...) -> None: ...
 
 class JoinReply(_message.Message):
-    __slots__ = ("status", "cluster_id", "version", "observers", "detail", "node_id", "attempt", "old_observers", "recent", "cluster_name", "hold", "remembers")
+    __slots__ = ("status", "cluster_id", "version", "observers", "detail", "node_id", "attempt", "old_observers", "recent", "cluster_name", "hold", "remembers", "crowd")
     STATUS_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -309,6 +311,7 @@ class JoinReply(_message.Message):
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     HOLD_FIELD_NUMBER: _ClassVar[int]
     REMEMBERS_FIELD_NUMBER: _ClassVar[int]
+    CROWD_FIELD_NUMBER: _ClassVar[int]
     status: int
     cluster_id: bytes
     version: int
@@ -321,7 +324,8 @@ class JoinReply(_message.Message):
     cluster_name: str
     hold: HoldNotice
     remembers: bool
-    def __init__(self, status: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., observers: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., detail: _Optional[str] = ..., node_id: _Optional[bytes] = ..., attempt: _Optional[int] = ..., old_observers: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., remembers: _Optional[bool] = ...) -> None: ...
+    crowd: int
+    def __init__(self, status: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., observers: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., detail: _Optional[str] = ..., node_id: _Optional[bytes] = ..., attempt: _Optional[int] = ..., old_observers: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., remembers: _Optional[bool] = ..., crowd: _Optional[int] = ...) -> None: ...
 
 class ObserveRequest(_message.Message):
     __slots__ = ("member", "cluster_id", "version", "relay", "cluster_name")
@@ -336,6 +340,20 @@ class ObserveRequest(_message.Message):
     relay: bool
     cluster_name: str
     def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., relay: _Optional[bool] = ..., cluster_name: _Optional[str] = ...) -> None: ...
+
+class Joiners(_message.Message):
+    __slots__ = ("cluster_id", "version", "members", "verified", "checked")
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    VERIFIED_FIELD_NUMBER: _ClassVar[int]
+    CHECKED_FIELD_NUMBER: _ClassVar[int]
+    cluster_id: bytes
+    version: int
+    members: _containers.RepeatedCompositeFieldContainer[Member]
+    verified: bool
+    checked: bool
+    def __init__(self, cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., verified: _Optional[bool] = ..., checked: _Optional[bool] = ...) -> None: ...
 
 class Admitted(_message.Message):
     __slots__ = ("cluster_id", "version")

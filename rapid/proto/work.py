@@ -95,6 +95,7 @@ _OF: dict[str, Callable[[Any], int]] = {
     "snapshot": _of_snapshot,
     "new_cluster_forced": lambda raw: _of_snapshot(raw.configuration),
     "observe_request": lambda raw: of_member(raw.member),
+    "joiners": lambda raw: _of_members(raw.members),
     "update_request": lambda raw: of_member(raw.member),
     "join_reply": lambda raw: ENDPOINT * (len(raw.observers) + len(raw.old_observers)),
 }

@@ -17,6 +17,7 @@ from rapid.protocol.messages import (
     Decided,
     GossipBatch,
     Header,
+    Joiners,
     JoinerUnreachable,
     JoinReply,
     JoinRequest,
@@ -132,7 +133,9 @@ def _answer(name: str) -> Callable[[Header, AcceptanceContext], str | None]:
         if mine is None or here.epoch is None or header.cluster_id != mine.cluster_id:
             return f"{name}_of_other_cluster"
         if not here.catch_up.asked_lately(header.sender, here.now):
-            return f"unrequested_{name}"
+            # a sponsor and a seed may both send the first view
+            repeated = header.kind is Snapshot and header.version <= mine.version and header.sender in mine
+            return f"{LATE}{name}" if repeated else f"unrequested_{name}"
         return _implausible(header, mine.version)
 
     return rule
@@ -157,6 +160,7 @@ RULES: dict[type[Any], Callable[[Header, AcceptanceContext], str | None]] = {
     ProbeAck: _anyone,
     JoinRequest: _anyone,
     ObserveRequest: _anyone,
+    Joiners: _anyone,
     ConfigurationRequest: _anyone,
     Restarted: _anyone,
     # the attempt to join checks their numbers

@@ -6,7 +6,6 @@ application gives to its cluster; processes with different names do not form a c
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, NamedTuple
 
@@ -16,8 +15,11 @@ from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.records import dataclass
 
 PROTOCOL_VERSION = 1
+JOINERS_LIMIT = 64
+"""The maximum number of members in one :class:`Joiners`."""
 
 
 class JoinStatus(IntEnum):
@@ -38,6 +40,9 @@ class JoinStatus(IntEnum):
     GRANTED = 6
     """The seed is not in a cluster, and votes for the sender to found one. It founds none itself for a
     while."""
+    WAITING = 7
+    """The seed is joining itself, and takes a crowd of joiners along. With a cluster id the joiner can ask it
+    as a relay; without one it sends another reply later."""
 
 
 class HoldNotice(NamedTuple):
@@ -127,7 +132,7 @@ class JoinReply:
     ``node_id`` is the sender's. ``attempt`` is that of the request, or 0. ``old_observers`` are
     the observers of the earlier process at the address (``ADDRESS_IN_USE``). ``recent`` and ``hold`` are
     as in a :class:`Probe`. ``remembers``: the sender is a voter whose state file names a cluster, so the
-    joiner must not found another one.
+    joiner must not found another one. ``crowd`` is the number of joiners at the sender, if they are many.
     """
 
     sender: Endpoint
@@ -143,6 +148,7 @@ class JoinReply:
     cluster_name: str = ""
     hold: HoldNotice | None = None
     remembers: bool = False
+    crowd: int = 0
 
 
 @dataclass(slots=True)
@@ -158,6 +164,22 @@ class ObserveRequest:
     version: int
     relay: bool = False
     cluster_name: str = ""
+
+
+@dataclass(slots=True)
+class Joiners:
+    """Joiners that wait for the view after ``version``.
+
+    A seed asks the receiver to probe them. With ``verified`` the sender reports that they have answered, and
+    with ``checked`` that they have passed its application's health check.
+    """
+
+    sender: Endpoint
+    cluster_id: ClusterId
+    version: int
+    members: tuple[Member, ...]
+    verified: bool = False
+    checked: bool = False
 
 
 @dataclass(slots=True)
@@ -354,6 +376,7 @@ Message = (
     | JoinRequest
     | JoinReply
     | ObserveRequest
+    | Joiners
     | Admitted
     | JoinerUnreachable
     | Restarted

@@ -48,6 +48,7 @@ def start_join(parts: Parts, seeds: Sequence[Endpoint], now: float) -> None:
 def follow_attempt(parts: Parts, attempt: JoinAttempt, outcome: Outcome | None, now: float) -> None:
     """Handle the outcome of an input to the attempt of a process outside a cluster."""
     parts.context.member = attempt.member
+    parts.join_handler.bulk.follow(attempt, now)
     match outcome:
         case FoundCluster():
             found(parts, now)
@@ -242,7 +243,7 @@ def begin_epoch(
     # a snapshot does not tell which members are new
     parts.monitor.configure(mine, context.me, now, mine.size if cut is None else len(cut.joined), compared)
     parts.search.schedule(now)
-    parts.join_handler.enter(None if joined else before, epoch, now)
+    parts.join_handler.enter(None if joined else before, epoch, cut, now)
     state.follow(parts.monitor.faulty, now)
     if state.leave is not None and mine.is_single:  # all others have left before, and none is left to agree
         close(parts, Left(agreed=True), now)

@@ -11,9 +11,13 @@ from rapid.detection.alert import AlertReason, Status
 from rapid.detection.monitor import Monitor
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
+from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.protocol.admission import replies
+from rapid.protocol.admission.bulk_join import BulkJoin
 from rapid.protocol.admission.join_relay import JoinRelay, RelayedJoiner
 from rapid.protocol.admission.joiner_probes import (
+    REASONS,
     CheckJoiner,
     Joiner,
     JoinerProbes,
@@ -25,7 +29,6 @@ from rapid.protocol.admission.joiner_probes import (
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import (
-    PROTOCOL_VERSION,
     Admitted,
     JoinerUnreachable,
     JoinReply,
@@ -40,19 +43,13 @@ MAX_VERSIONS_AHEAD = 64
 """The maximum number of versions by which a joiner's request may be ahead of this member."""
 EARLY_REQUESTS_LIMIT = 64
 """The maximum number of stored requests from unknown relays, and of stored joiners that gave up."""
-REASONS = {
-    AlertReason.SILENT: "its probes went unanswered",
-    AlertReason.REFUSED: "its host refused the connection",
-    AlertReason.UNHEALTHY: "the application's health check finds it unhealthy",
-}
-"""The text that tells a joiner why an observer rejected it. Other releases may send other reasons."""
 
 
 class JoinHandler:
     """Phases 1 and 2 of joining, at a member.
 
     A joiner is reported only after it has answered a probe at its address and, with ``checks``, after the
-    application has found it healthy. Call :meth:`enter` with each epoch.
+    application has found it healthy. A crowd of joiners goes to ``bulk``. Call :meth:`enter` with each epoch.
     """
 
     def __init__(self, context: Context, monitor: Monitor, *, checks: bool = False) -> None:
@@ -68,27 +65,33 @@ class JoinHandler:
         """Joiners that have given up, but may still be admitted by this epoch."""
         self._joiner_probes = JoinerProbes(context.settings, checks=checks)
         self._join_relay = JoinRelay()
+        self.bulk = BulkJoin(context, self.on_join_request)
 
     @property
     def due(self) -> float:
-        return self._joiner_probes.due
+        probes, bulk = self._joiner_probes.due, self.bulk.due
+        return probes if probes < bulk else bulk
 
     def wake(self, now: float) -> None:
         """Send the joiner probes that are due, and reject the joiners that never answered."""
         self._run_steps(self._joiner_probes.wake(now), now)
+        self.bulk.wake(now)
 
     def answered(self, endpoint: Endpoint, node_id: NodeId, now: float) -> None:
         """Handle a probe acknowledgement, which may come from a joiner."""
         if steps := self._joiner_probes.answered(endpoint, node_id, now):
             self._run_steps(steps, now)
+        self.bulk.answered(endpoint, node_id, now)
 
     def refused(self, endpoint: Endpoint) -> None:
         """Handle a refused connection, which may be to a joiner."""
         self._joiner_probes.refused(endpoint)
+        self.bulk.refused(endpoint)
 
     def health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
         """Handle the result of a health check, which may be a joiner's."""
         self._run_steps(self._joiner_probes.health_checked(endpoint, node_id, passed, now), now)
+        self.bulk.health_checked(endpoint, node_id, passed, now)
 
     def _run_steps(self, steps: Sequence[Step], now: float) -> None:
         """Carry out the steps of the joiners' probes."""
@@ -103,13 +106,14 @@ class JoinHandler:
                 case Unreachable(joiner, reason):
                     self._report_unreachable(joiner, reason)
 
-    def enter(self, before: Configuration | None, epoch: Epoch, now: float) -> None:
+    def enter(self, before: Configuration | None, epoch: Epoch, cut: Cut | None, now: float) -> None:
         """Begin a new epoch: notify the admitted joiners, and refer the others to their new observers.
 
         Then retry the requests that arrived before this member had installed the epoch.
         """
         self._epoch = epoch
         after = epoch.configuration
+        self.bulk.enter(epoch, cut, now)
         relayed_joiners = self._join_relay.take(after.version)
         by_relay = {relayed.member.endpoint for relayed in relayed_joiners}
         for joiner in self._joiner_probes.take(after.version, now):
@@ -152,7 +156,7 @@ class JoinHandler:
                 admitted = Admitted(self._me, after.cluster_id, after.version)
                 self._outbox.answer(token, endpoint, admitted)
         elif member is None and (token is not None or not observed):
-            self._outbox.answer(token, endpoint, self._safe_to_join(endpoint, after))
+            self._outbox.answer(token, endpoint, self._safe_to_join(endpoint))
 
     def close(self, now: float) -> None:
         """Forget all joiners: this process is no longer a member."""
@@ -161,28 +165,21 @@ class JoinHandler:
         self._withdrawn.clear()
         self._joiner_probes.take(inf, now)
         self._join_relay.take(inf)
+        self.bulk.close()
 
     def on_join_request(self, request: JoinRequest, token: Hashable | None, now: float) -> None:
         """Handle phase 1 as a seed: check compatibility, then name the joiner's observers."""
         epoch, settings = self._epoch, self._context.settings
         assert epoch is not None, "only a member handles joiners"
         mine = epoch.configuration
-        expected = request.expected_cluster_id
-        # this cluster is a forced successor of the expected one
-        if expected is None or expected in self._lineage.ids:
-            expected = mine.cluster_id
-        for name, theirs, ours in (
-            ("protocol version", request.protocol, PROTOCOL_VERSION),
-            ("k", request.k, settings.k),
-            ("h", request.h, settings.h),
-            ("l", request.l, settings.l),
-            ("cluster", expected, mine.cluster_id),
-        ):
-            if theirs != ours:
-                self._outbox.reject(f"join_with_other_{name.replace(' ', '_')}", request.sender)
-                detail = f"its {name} is {theirs}, this cluster's is {ours}"
-                self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, detail, request.attempt)
-                return
+        # this cluster may be a forced successor of the expected one
+        known = request.expected_cluster_id if request.expected_cluster_id in self._lineage.ids else None
+        if (found := replies.mismatch(request, settings, known or mine.cluster_id)) is not None:
+            name, theirs, ours = found
+            self._outbox.reject(f"join_with_other_{name.replace(' ', '_')}", request.sender)
+            detail = f"its {name} is {theirs}, this cluster's is {ours}"
+            self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, detail, request.attempt)
+            return
         if (conflict := mine.level_conflict(Member(request.sender, request.node_id))) is not None:
             self._outbox.reject("join_with_other_level", request.sender)
             self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, conflict, request.attempt)
@@ -192,15 +189,17 @@ class JoinHandler:
             self._outbox.answer(token, request.sender, self._snapshot(mine))
         elif held is None:
             epoch.batch.expect_more(now)
-            reply = self._safe_to_join(request.sender, mine, request.attempt)
+            self.bulk.asked(request, token, now)
+            reply = self._safe_to_join(request.sender, request.attempt)
             self._outbox.answer(token, request.sender, reply)
         else:
             self._outbox.stats["joins_from_address_in_use"] += 1
             self._monitor.probe_soon(request.sender, now)
             in_use = replace(
-                self._safe_to_join(request.sender, mine, request.attempt),
+                self._safe_to_join(request.sender, request.attempt),
                 status=JoinStatus.ADDRESS_IN_USE,
                 old_observers=mine.observers(request.sender),
+                crowd=0,
             )
             self._outbox.answer(token, request.sender, in_use)
 
@@ -231,7 +230,7 @@ class JoinHandler:
         if held is not None and held.node_id == joiner.node_id:
             self._outbox.answer(token, joiner.endpoint, self._snapshot(mine))
         elif stale and own:
-            self._outbox.answer(token, joiner.endpoint, self._safe_to_join(joiner.endpoint, mine))
+            self._outbox.answer(token, joiner.endpoint, self._safe_to_join(joiner.endpoint))
         elif stale:
             # the relay will see the new epoch and refer the joiner
             self._outbox.stats["late_observe_requests"] += 1
@@ -239,7 +238,8 @@ class JoinHandler:
             self._outbox.reject("join_with_other_level", joiner.endpoint)
             self._refuse(token, joiner.endpoint, JoinStatus.INCOMPATIBLE, conflict)
         elif request.relay:
-            self._relay_request(request, token, now)
+            if not self.bulk.enlist(request, token, now):
+                self._relay_request(request, token, now)
         else:
             epoch.batch.expect_more(now)
             self._observe(joiner, request.version, token, now, None if own else request.sender)
@@ -275,6 +275,8 @@ class JoinHandler:
         assert self._epoch is not None, "only a member handles withdrawals"
         endpoint, node_id = leaving.sender, leaving.node_id
         reported = self._joiner_probes.forget(endpoint, node_id, now)
+        if not reported and (in_cohort := self.bulk.withdraw(endpoint, node_id, now)) is not None:
+            reported = in_cohort
         if reported or self._epoch.detector.expects(endpoint):
             if len(self._withdrawn) < EARLY_REQUESTS_LIMIT:
                 self._withdrawn[endpoint] = node_id
@@ -312,7 +314,9 @@ class JoinHandler:
         if epoch is None or joiner.version != epoch.configuration.version:
             return
         rings = self._rings_of(joiner.member, epoch.configuration)
-        if rings:
+        if epoch.configuration.is_single:
+            self.bulk.hold(joiner.member, now)
+        elif rings:
             epoch.alert(joiner.member, Status.UP, rings, now)
             if self._joiner_probes.expects_more:
                 epoch.batch.expect_more(now)
@@ -338,22 +342,9 @@ class JoinHandler:
     def _snapshot(self, mine: Configuration) -> Snapshot:
         return Snapshot(self._me, mine, self._lineage.ids)
 
-    def _safe_to_join(self, joiner: Endpoint, mine: Configuration, attempt: int = 0) -> JoinReply:
-        """Build the reply that names the joiner's observers in this configuration."""
-        detail = "its quorum is lost" if self._epoch is not None and self._epoch.quorum_lost else ""
-        return JoinReply(
-            self._me,
-            JoinStatus.SAFE_TO_JOIN,
-            mine.cluster_id,
-            mine.version,
-            mine.subjects(joiner),
-            detail,
-            self._context.node_id,
-            attempt,
-            recent=self._context.hold.recent,
-            hold=self._context.hold.notice(self._context.now),
-            remembers=self._context.remembers,
-        )
+    def _safe_to_join(self, joiner: Endpoint, attempt: int = 0) -> JoinReply:
+        assert self._epoch is not None, "only a member names observers"
+        return replies.safe_to_join(self._context, self._epoch, joiner, self.bulk.size, attempt)
 
     def _refuse_unreached(
         self, token: Hashable | None, joiner: Endpoint, reason: AlertReason, observer: Endpoint

@@ -89,7 +89,7 @@ class Epoch:
         self.agreement: Agreement = Agreement(
             context, configuration, self.detector, self.gossip, max_failures
         )
-        self.batch: AlertBatch = AlertBatch(settings, alone=configuration.size == 1, began=now)
+        self.batch: AlertBatch = AlertBatch(settings, began=-inf if configuration.size == 1 else now)
         self._own = OwnReports(me, settings.report_lifetime)
         self._reinforcement = Reinforcement(self.detector, settings.reinforcement_timeout, context.stats)
         self._quorum_check = QuorumCheck(context, configuration)
@@ -203,6 +203,14 @@ class Epoch:
                 # the check's random sync also resends a non-voter's reports
                 self._quorum_check.doubt(now)
         self.batch.add(alert, now)
+
+    def admit(self, joiners: Sequence[Member], now: float) -> None:
+        """Report verified joiners on all rings at once, so that every voter proposes all of them."""
+        rings = (1 << self.configuration.k) - 1
+        observer = self._me if self.configuration.is_single else None
+        for joiner in joiners:
+            self._add_alert(Alert(observer, joiner, Status.UP, rings), None, now)
+        self._evaluate(now)
 
     @property
     def review_due(self) -> float:

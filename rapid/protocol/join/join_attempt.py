@@ -6,13 +6,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from math import inf
 
-from rapid.overlay.member import ClusterId, Endpoint, Member
+from rapid.overlay.member import SPONSOR_LEVEL, ClusterId, Endpoint, Member
 from rapid.protocol.admission.cluster_name import names_differ
 from rapid.protocol.context import Context
 from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import NO_TRUSTED_CLUSTERS, Contacts, TrustedClusters, not_admitted
 from rapid.protocol.join.join_round import JoinRound
 from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
+from rapid.protocol.join.patience import Patience
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
     Admitted,
@@ -23,6 +24,7 @@ from rapid.protocol.messages import (
     JoinStatus,
     Leaving,
     ObserveRequest,
+    Probe,
     Restarted,
 )
 from rapid.protocol.outputs import Discover
@@ -32,6 +34,9 @@ ATTEMPT_LIMIT = (1 << 32) - 1
 """The highest attempt number on the wire. The next one is 1."""
 OBSERVE_ATTEMPTS = 3
 """How long a joiner waits for its observers, in ``join_attempt_timeout``."""
+
+ADMITTING = (JoinStatus.SAFE_TO_JOIN, JoinStatus.ADDRESS_IN_USE, JoinStatus.WAITING)
+"""The answers after which a joiner asks to be observed, if they name a cluster."""
 
 Asked = tuple[Endpoint, float]
 """A seed that was asked, and the deadline for its answer."""
@@ -77,6 +82,7 @@ class JoinAttempt:
         )
         self._cluster_id = cluster_id
         self._keeps_node_id = context.options.durable
+        self._is_first_join = context.configuration is None
         self.recent = False
         self._hold: tuple[HoldNotice, float] | None = None
         """The hold of the cluster whose observers were asked, and when it was received."""
@@ -84,6 +90,11 @@ class JoinAttempt:
         self._began = now
         self._deadline = deadline
         self._pause = settings.join_backoff
+        self._patience = Patience(settings)
+        self._waits_until = -inf
+        """The time until which this process waits at a seed that does not know the cluster yet."""
+        self.contact: Endpoint | None = None
+        """The peer whose reply this process follows; None before that, and after it has given up."""
         self._asked: dict[int, Asked] = {}
         self._attempt = 0
         self._refusals: dict[Endpoint, None] = {}
@@ -122,10 +133,6 @@ class JoinAttempt:
             return now < self._withdrawn_until
         return self._admitted is not None or now < self._observed_until
 
-    def expire(self, deadline: float) -> None:
-        """Bring the deadline forward to this time, if it is earlier."""
-        self._deadline = min(self._deadline, deadline)
-
     def withdraw(self, now: float, *, waits: bool = True) -> bool:
         """Give up, and tell the members that were asked; return whether this process may still be admitted.
 
@@ -134,7 +141,7 @@ class JoinAttempt:
         was admitted.
         """
         self._founds = self._founder = False
-        self._election = None
+        self._election = self.contact = None
         if self._asked_version is None:
             self.due = inf
             return False
@@ -157,8 +164,8 @@ class JoinAttempt:
             self._admitted = None
             self._schedule(now + self._settings.join_attempt_timeout, now)
             return None
-        if now < self._observed_until:
-            self._schedule(self._observed_until, now)
+        if now < (until := max(self._observed_until, self._waits_until)):
+            self._schedule(until, now)
             return None
         for attempt, (seed, until) in list(self._asked.items()):
             if until <= now:
@@ -166,7 +173,8 @@ class JoinAttempt:
                 self._last_problem = f"seed {seed} does not answer"
         if self._round:
             self._ask(self._round.take(), now)
-            wait = self._settings.join_attempt_timeout * (0.25 if self._round else 1.0)
+            # seeds are few, and founding waits for their rounds
+            wait = self._patience.wait_for_seed(is_last=not self._round, backs_off=self._is_follower)
             self._schedule(now + wait, now)
         elif self._asked:
             self._schedule(min(until for _, until in self._asked.values()), now)
@@ -183,11 +191,12 @@ class JoinAttempt:
         for attempt, (seed, _) in list(self._asked.items()):
             if seed == endpoint:
                 del self._asked[attempt]
+                self._patience.heard()
                 self._last_problem = f"seed {endpoint} cannot be reached"
                 self._ask_next_now(now)
         if endpoint == self._relay:
             self._relay = None
-            self._observed_until = min(self._observed_until, now)
+            self._observed_until, self._waits_until = min(self._observed_until, now), -inf
             self._ask_next_now(now)
 
     @property
@@ -230,6 +239,24 @@ class JoinAttempt:
             self._round.put_first(sender)
             self._ask_next_now(now)
 
+    def watched(self, probe: Probe, now: float) -> None:
+        """Handle a probe. Whoever knows this node id is a sponsor or an observer, and may send the view.
+
+        A numbered probe from a later version shows that this process is a member there.
+        """
+        if probe.target != self.member.node_id or self._asked_version is None:
+            return
+        self._contacts.name(probe.sender)
+        cluster_id, version = self._asked_version
+        if probe.sequence and probe.cluster_id == cluster_id and probe.version > version:
+            self.admitted(Admitted(probe.sender, cluster_id, probe.version), now)
+
+    def serves(self, request: JoinRequest) -> bool:
+        """Return whether this process, as a seed, may take that joiner along into its cluster."""
+        is_follower = request.sender not in self._contacts.seeds and not request.candidate
+        is_joining = self._contacts.is_seed and self._withdrawn_until is None
+        return is_joining and is_follower and request.node_id.level >= SPONSOR_LEVEL
+
     def requested(self, request: JoinRequest, now: float) -> JoinStatus:
         """Answer a joiner while this process is not in a cluster itself."""
         if (
@@ -252,6 +279,12 @@ class JoinAttempt:
         if asked is None and not self.expects(reply.sender):
             self._outbox.reject("unrequested_reply", reply.sender)
             return None
+        self._patience.heard(reply.crowd)
+        if reply.status is JoinStatus.WAITING and not self._is_follower:
+            # seeds would confirm each other's belief in a cluster that has ended
+            reply = replace(reply, status=JoinStatus.NOT_A_MEMBER, cluster_id=None, crowd=0)
+        if not self._contacts.refused_by and self._patience.is_progress(reply.version, reply.crowd):
+            self._extend_deadline(now)
         self._contacts.answered(reply, now)
         if reply.node_id == self.member.node_id:
             if asked is not None:  # this seed is another address of this process
@@ -260,11 +293,13 @@ class JoinAttempt:
             self._ask_next_now(now)
             return None
         self._contacts.name(reply.sender, *reply.observers, *reply.old_observers)
-        if reply.status in (JoinStatus.SAFE_TO_JOIN, JoinStatus.ADDRESS_IN_USE) and reply.cluster_id:
+        if reply.status in ADMITTING and reply.cluster_id:
             if self._postpones(asked, reply.cluster_id):
                 self._ask_next_now(now)
             else:
                 self._ask_observers(reply, reply.cluster_id, now)
+        elif reply.status is JoinStatus.WAITING:
+            self._wait_at(reply, now)
         elif reply.status is JoinStatus.UNREACHABLE:
             # the other observers may be too few, so all of them are asked again after a while
             self._contacts.refused(reply.observers, reply.detail)
@@ -294,6 +329,25 @@ class JoinAttempt:
             self._schedule(now + pause, now)
 
     # -- helpers
+
+    @property
+    def _is_follower(self) -> bool:
+        """Whether this is the first join of a process that is not a seed. Only those come in thousands."""
+        return self._is_first_join and not self._contacts.is_seed
+
+    def _extend_deadline(self, now: float) -> None:
+        if self._deadline < now + self._settings.join_timeout:
+            self._deadline = now + self._settings.join_timeout
+            self._outbox.stats["join_timeouts_extended"] += 1
+
+    def _wait_at(self, reply: JoinReply, now: float) -> None:
+        """Stay with a seed that is joining itself, instead of adding to the load of the others."""
+        if now >= max(self._observed_until, self._waits_until):
+            self._last_problem = f"seed {reply.sender} is not in a cluster yet"
+            self._relay = reply.sender
+            self._round.put_first(reply.sender)
+            self._waits_until = now + self._patience.wait_in_crowd(0.0, reply.crowd)
+            self._schedule(self._waits_until, now)
 
     def _postpones(self, asked: Asked | None, cluster_id: ClusterId) -> bool:
         """Defer a member of another cluster to the end of the round, and return whether it was deferred.
@@ -387,17 +441,21 @@ class JoinAttempt:
             self._contacts.refused_by.clear()
             self._pause = self._settings.join_backoff
         self._asked.clear()
+        self.contact, self._waits_until = reply.sender, -inf
         self.recent, self._hold = reply.recent, reply.hold and (reply.hold, now)
         self._observers = dict.fromkeys((reply.sender, *reply.observers))
         self._last_problem = not_admitted(reply, self.member.endpoint)
         # if the relay failed, ask each observer directly, so that each can give its reason
-        request = ObserveRequest(self.member.endpoint, self.member, cluster_id, version, relay=first_try)
-        self._relay = reply.sender if first_try else None
-        for observer in (reply.sender,) if first_try else dict.fromkeys(reply.observers):
+        relay = first_try or reply.crowd > 0
+        request = ObserveRequest(self.member.endpoint, self.member, cluster_id, version, relay=relay)
+        self._relay = reply.sender if relay else None
+        if reply.crowd:
+            self._round.put_first(reply.sender)  # another seed would have to verify this process again
+        for observer in (reply.sender,) if relay else dict.fromkeys(reply.observers):
             self._outbox.send(observer, request)
         # an earlier process at this address has to be removed first, and the notice of it may be lost
         timeout = self._settings.join_attempt_timeout * (1 if reply.old_observers else OBSERVE_ATTEMPTS)
-        self._observed_until = now + timeout
+        self._observed_until = now + self._patience.wait_in_crowd(timeout, reply.crowd)
         self._schedule(self._observed_until, now)
 
     def _ask(self, seed: Endpoint, now: float) -> None:
@@ -440,7 +498,11 @@ class JoinAttempt:
 
     def _next_round(self) -> JoinRound:
         seen = self._election.seen if self._election is not None else []
-        return JoinRound(self.member.endpoint, (*self._contacts.begin_round(), *seen))
+        peers = self._contacts.begin_round()
+        if self._is_follower and len(peers) > 1:  # so that the seeds share the joiners
+            first = self._rng.randrange(len(peers))
+            peers = peers[first:] + peers[:first]
+        return JoinRound(self.member.endpoint, (*peers, *seen))
 
     def _ask_next_now(self, now: float) -> None:
         """Ask the next peer at once, unless observers were asked."""

@@ -32,7 +32,7 @@ class JoinRound:
         if self._room:
             self._room -= 1
             self._known.add(peer)
-            self._waiting.insert(0, peer)
+            self._waiting = [peer, *(other for other in self._waiting if other != peer)]
 
     def add(self, peers: Sequence[Endpoint]) -> None:
         """Ask these peers as well, except those that this round already has."""

@@ -13,6 +13,7 @@ from rapid.protocol.membership import Membership
 from rapid.protocol.messages import (
     ConfigurationRequest,
     GossipBatch,
+    Joiners,
     JoinReply,
     JoinRequest,
     JoinStatus,
@@ -71,6 +72,10 @@ def on_observe_request(parts: Parts, state: State, request: ObserveRequest, toke
     parts.join_handler.on_observe_request(request, token, now)
 
 
+def on_joiners(parts: Parts, state: State, message: Joiners, token: Token, now: float) -> None:
+    parts.join_handler.bulk.on_joiners(message, now)
+
+
 def on_configuration_request(
     parts: Parts, state: State, request: ConfigurationRequest, token: Token, now: float
 ) -> None:
@@ -125,5 +130,6 @@ HANDLERS: dict[type[Any], Handler] = {
     Probe: answer_probe,
     JoinRequest: on_join_request,
     ObserveRequest: on_observe_request,
+    Joiners: on_joiners,
     ConfigurationRequest: on_configuration_request,
 }

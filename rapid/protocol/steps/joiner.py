@@ -30,13 +30,20 @@ Joiner = Joining | Rejoining
 def on_probe(parts: Parts, state: Joiner, probe: Probe, token: Token, now: float) -> None:
     common.answer_probe(parts, state, probe, token, now)
     if state.attempt is not None:
+        state.attempt.watched(probe, now)
         state.attempt.probed(
             probe.sender, probe.cluster_id, probe.size, now, as_seed=probe.target == ANY_NODE
         )
 
 
 def on_join_request(parts: Parts, state: Joining, request: JoinRequest, token: Token, now: float) -> None:
-    common.turn_away(parts, request, token, status=state.attempt.requested(request, now))
+    status, bulk = state.attempt.requested(request, now), parts.join_handler.bulk
+    if status is JoinStatus.GRANTED or not bulk.keep_waiting(request, token, state.attempt):
+        common.turn_away(parts, request, token, status=status)
+
+
+def on_ack(parts: Parts, state: Joiner, ack: ProbeAck, token: Token, now: float) -> None:
+    parts.join_handler.answered(ack.sender, ack.node_id, now)
 
 
 def on_join_reply(parts: Parts, state: Joiner, reply: JoinReply, token: Token, now: float) -> None:
@@ -72,10 +79,11 @@ def on_gossip(parts: Parts, state: Joiner, batch: GossipBatch, token: Token, now
 def on_observe_request(
     parts: Parts, state: Joiner, request: ObserveRequest, token: Token, now: float
 ) -> None:
-    if state.attempt is not None:
-        parts.early_requests.append((request, token))
-    else:
+    own = request.relay and request.sender == request.member.endpoint
+    if state.attempt is None:
         common.on_observe_request(parts, state, request, token, now)
+    elif not (own and parts.join_handler.bulk.enlist(request, token, now)):
+        parts.early_requests.append((request, token))
 
 
 def wake(parts: Parts, state: Joiner, now: float) -> None:
@@ -98,6 +106,7 @@ def on_probe_of_evicted(parts: Parts, state: Rejoining, probe: Probe, token: Tok
 
 
 def on_ack_of_evicted(parts: Parts, state: Rejoining, ack: ProbeAck, token: Token, now: float) -> None:
+    on_ack(parts, state, ack, token, now)
     if state.check is not None:
         state.check.answered(ack.sequence)
     if state.forcing is not None:
@@ -126,6 +135,7 @@ def wake_evicted(parts: Parts, state: Rejoining, now: float) -> None:
 
 HANDLERS: dict[type[Any], Handler] = {
     Probe: on_probe,
+    ProbeAck: on_ack,
     JoinRequest: on_join_request,
     JoinReply: on_join_reply,
     Admitted: on_admission,

@@ -59,6 +59,7 @@ def on_probe(parts: Parts, state: Membership, probe: Probe, token: Token, now: f
         return
     # to the members of the other cluster this process is a joiner
     context.outbox.answer(token, probe.sender, ProbeAck(context.me, probe.target, probe.sequence, None, 0, 0))
+    move.attempt.watched(probe, now)
     if probe.cluster_id is not None:
         move.heard(probe.sender, ClusterSummary.of(probe), now)
 

@@ -53,7 +53,11 @@ class Launcher:
         def apply(parent: Configuration, cut: Cut) -> Configuration:
             return self._successors.apply(process, parent, cut)
 
-        options = NodeOptions(settings=host.settings, metadata=host.metadata or {}, **host.options)
+        # most wall clocks agree with virtual time; the others are off by any amount
+        origin = clock - self._scheduler.now if int(clock) % 4 else 0.0
+        options = NodeOptions(
+            settings=host.settings, metadata=host.metadata or {}, tick_origin=origin, **host.options
+        )
         node = self._make_node(host.endpoint, rng, options, apply=apply)
         number = len(self._population.processes)
         process = Process(host, number, node, self._scheduler.now, clock)

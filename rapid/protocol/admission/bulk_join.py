@@ -1,0 +1,281 @@
+"""Admits a crowd of joiners in one view, with the work shared among seeds and joiners (docs/design.md)."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Hashable, Iterator
+from functools import partial
+from math import inf
+
+from rapid.overlay.cut import Cut
+from rapid.overlay.member import SPONSOR_LEVEL, ClusterId, Endpoint, Member, NodeId
+from rapid.protocol.admission import replies
+from rapid.protocol.admission.cohort import Ward
+from rapid.protocol.admission.crowd import Crowd
+from rapid.protocol.admission.intake import Intake
+from rapid.protocol.admission.sponsor import Sponsor
+from rapid.protocol.context import Context
+from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.join.join_attempt import JoinAttempt
+from rapid.protocol.join.patience import longest_wait
+from rapid.protocol.messages import Joiners, JoinRequest, ObserveRequest, Snapshot
+
+AT_ONCE = 128
+"""The number of waiting joiners that one step answers."""
+
+Answer = Callable[[JoinRequest, Hashable | None, float], None]
+
+
+class BulkJoin:
+    """This process' part in the admission of a crowd: as a seed, as a sponsor and as the collector.
+
+    A seed has its joiners verified by a :class:`Sponsor` tree, and passes them *upstream*: a member to the
+    collector, which is the first voter, and a process that is still joining to the peer that it has asked.
+    The collector reports them together. The first view then travels down the trees.
+
+    A seed that is not a member yet answers for the cluster that it has asked itself. ``answer`` handles a
+    waiting joiner's request once this process is a member.
+    """
+
+    def __init__(self, context: Context, answer: Answer) -> None:
+        self._context = context
+        self._answer = answer
+        self.crowd = Crowd(2 * longest_wait(context.settings))
+        self._intake = Intake(context.settings, context.lag)
+        self._epoch: Epoch | None = None
+        self._attempt: JoinAttempt | None = None
+        self._followed: tuple[ClusterId | None, int] = None, 0
+        """The position of ``_attempt`` that the waiting joiners were told."""
+        self._sponsor: Sponsor | None = None
+        self._report_at = inf
+        self._repair_at = inf
+        self._backlog = deque[Iterator[Callable[[float], None]]]()
+        """Answers to waiting joiners that are still to be sent."""
+        self.due = inf
+
+    @property
+    def size(self) -> int:
+        """The size of the crowd for which this process delegates; 0 while joiners take the paper's way."""
+        epoch = self._epoch
+        if epoch is not None and (epoch.quorum_lost or epoch.configuration.level < SPONSOR_LEVEL):
+            return 0
+        return self.crowd.size
+
+    # -- requests of joiners
+
+    def asked(self, request: JoinRequest, token: Hashable | None, now: float) -> None:
+        """Count a compatible joiner."""
+        if self.crowd.add(request, token, now):
+            self._expect(request.sender, now)
+            self._settle(now)
+
+    def keep_waiting(self, request: JoinRequest, token: Hashable | None, attempt: JoinAttempt) -> bool:
+        """Answer for a seed that is still joining. Return False to turn the joiner away instead."""
+        context, cluster_id = self._context, attempt.cluster_id
+        if not (attempt.serves(request) and replies.mismatch(request, context.settings, cluster_id) is None):
+            return False
+        self.asked(request, token, context.now)
+        if self.size:
+            self._answer_waiting(request, token, context.now)
+        return bool(self.size)
+
+    def enlist(self, request: ObserveRequest, token: Hashable | None, now: float) -> bool:
+        """Add a joiner to this process' cohort. Return False if it has to take the paper's way."""
+        joiner, sponsor = request.member, self._sponsor_for(request.cluster_id, request.version)
+        if sponsor is None or not (self.size or sponsor.cohort.find(joiner)) or not self._may_admit(joiner):
+            return False
+        if sponsor.enlist(joiner, token, now):
+            self._expect(joiner.endpoint, now)
+        self._settle(now)
+        return True
+
+    def hold(self, joiner: Member, now: float) -> None:
+        """Hold a joiner that a lone member has probed as its only observer."""
+        self._intake.add(joiner, now)
+        self._settle(now)
+
+    def withdraw(self, endpoint: Endpoint, node_id: NodeId, now: float) -> bool | None:
+        """Try to drop a joiner that has given up. Return whether it may be admitted; None if unknown."""
+        joiner = Member(endpoint, node_id)
+        ward = None if self._sponsor is None else self._sponsor.cohort.find(joiner)
+        if self._sponsor is None or ward is None:
+            return None
+        if ward.verified and not self._intake.discard(endpoint):
+            return True
+        self._sponsor.forget(joiner, now)
+        return False
+
+    def on_joiners(self, message: Joiners, now: float) -> None:
+        """Handle a seed's assignment of wards, or a report of verified joiners."""
+        context, sender = self._context, message.sender
+        sponsor = self._sponsor_for(message.cluster_id, message.version)
+        joiners = tuple(filter(self._may_admit, message.members))
+        if sponsor is None:
+            context.stats["late_joiners"] += 1
+        elif not message.verified and self._epoch is None and sender == self._upstream:
+            sponsor.adopt(joiners, now)
+        elif message.verified and (ward := sponsor.cohort.at(sender)) is not None:
+            sponsor.on_report(joiners, message.checked, ward, now)
+            self._postpone_repair(now)
+        elif message.verified and self._epoch is not None and sender in self._epoch.configuration:
+            sponsor.verified += joiners
+        else:
+            context.stats["late_joiners"] += 1
+        self._settle(now)
+
+    # -- probes and time
+
+    def answered(self, endpoint: Endpoint, node_id: NodeId, now: float) -> None:
+        if self._sponsor is not None:
+            self._sponsor.answered(endpoint, node_id, now)
+            self._settle(now)
+
+    def refused(self, endpoint: Endpoint) -> None:
+        if self._sponsor is not None:
+            self._sponsor.refused(endpoint)
+
+    def health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
+        if self._sponsor is not None:
+            self._sponsor.health_checked(endpoint, node_id, passed, now)
+            self._settle(now)
+
+    def wake(self, now: float) -> None:
+        if now < self.due:
+            return
+        self._work_off(now)
+        sponsor = self._sponsor
+        if now >= self._repair_at:
+            self._repair_at = inf
+            for ward in () if sponsor is None else sponsor.repair(now):
+                self._intake.expect(ward.member.endpoint, now)
+        if sponsor is not None:
+            sponsor.wake(now)
+        if now >= self._intake.due:
+            assert self._epoch is not None, "only a member holds joiners"
+            self._epoch.admit(self._intake.take(), now)
+        self._settle(now)
+
+    # -- changes of the view
+
+    def follow(self, attempt: JoinAttempt, now: float) -> None:
+        """Follow this process' own attempt. Waiting joiners learn of each version that it asks."""
+        self._attempt = attempt if attempt.contact is not None else None
+        if self._followed != self._position:
+            self._followed, self._sponsor = self._position, None
+            self._backlog = deque([self._replay(self._answer_waiting)] if self.size else [])
+            self._settle(now)
+
+    def enter(self, epoch: Epoch, cut: Cut | None, now: float) -> None:
+        """Begin an epoch: pass the view on to the admitted wards, and refer the others to it."""
+        joined, sponsor = self._epoch is None, self._sponsor
+        self._epoch, self._attempt, self._sponsor, self._followed = epoch, None, None, (None, 0)
+        self._intake.interrupt()
+        if joined:
+            self._backlog.clear()
+        if sponsor is not None:
+            self._backlog.append(partial(self._answer_ward, ward) for ward in sponsor.cohort)
+        if joined and self.crowd.size and sponsor is None:
+            self._backlog.append(self._replay(self._answer))
+        if cut is None:
+            self.crowd.clear()
+        else:
+            self.crowd.remove_admitted(cut)
+        self._work_off(now)
+        self._settle(now)
+
+    def close(self) -> None:
+        """Forget all joiners: this process is no longer a member."""
+        self._epoch = self._attempt = self._sponsor = None
+        self._intake.interrupt()
+        self._backlog.clear()
+        self.crowd.clear()
+        self._report_at = self._repair_at = self.due = inf
+
+    # -- helpers
+
+    @property
+    def _position(self) -> tuple[ClusterId | None, int]:
+        """The cluster and the version for which this process takes joiners."""
+        if self._epoch is not None:
+            return self._epoch.configuration.cluster_id, self._epoch.configuration.version
+        return (None, 0) if self._attempt is None else (self._attempt.cluster_id, self._attempt.version)
+
+    @property
+    def _upstream(self) -> Endpoint | None:
+        """The process that takes verified joiners from this one; None at the collector."""
+        if self._epoch is None:
+            return None if self._attempt is None else self._attempt.contact
+        collector = self._epoch.configuration.voters[0]
+        return None if collector == self._context.me else collector
+
+    def _sponsor_for(self, cluster_id: ClusterId, version: int) -> Sponsor | None:
+        if (cluster_id, version) != self._position:
+            return None
+        if self._sponsor is None:
+            self._sponsor = Sponsor(self._context, cluster_id, version)
+        return self._sponsor
+
+    def _may_admit(self, joiner: Member) -> bool:
+        """Return whether a joiner can do without observers. An address in use or a seat needs them."""
+        mine = None if self._epoch is None else self._epoch.configuration
+        if joiner.node_id.level < SPONSOR_LEVEL or joiner.endpoint == self._context.me:
+            return False
+        return mine is None or (mine.level >= SPONSOR_LEVEL and mine.participant(joiner.endpoint) is None)
+
+    def _expect(self, joiner: Endpoint, now: float) -> None:
+        self._intake.expect(joiner, now)
+        self._postpone_repair(now)
+
+    def _postpone_repair(self, now: float) -> None:
+        """Repair only when all is quiet. Under load, a sponsor's report may just be waiting to be read."""
+        self._repair_at = now + 2 * self._intake.quiet_time(self.size, now) if self.size else inf
+
+    def _settle(self, now: float) -> None:
+        """Pass verified joiners on, and compute ``due``."""
+        sponsor = self._sponsor
+        if sponsor is not None and sponsor.verified:
+            self._pass_on(sponsor, now)
+        else:
+            self._report_at = inf
+        due = min(self._intake.due, self._report_at, self._repair_at, now if self._backlog else inf)
+        self.due = due if sponsor is None else min(due, sponsor.due)
+
+    def _pass_on(self, sponsor: Sponsor, now: float) -> None:
+        upstream = self._upstream
+        if upstream is None:
+            for joiner in sponsor.verified if self._epoch is not None else ():
+                self._intake.add(joiner, now)
+        else:
+            self._report_at = min(self._report_at, now + self._context.settings.join_idle_window)
+            if now < self._report_at and (sponsor.expects_more or self.size):
+                return
+            for message in sponsor.messages(sponsor.verified, verified=True):
+                self._context.outbox.send(upstream, message)
+        sponsor.verified, self._report_at = [], inf
+
+    def _replay(self, answer: Answer) -> Iterator[Callable[[float], None]]:
+        return (partial(answer, request, token) for request, token, _ in self.crowd.arrivals())
+
+    def _work_off(self, now: float) -> None:
+        for _ in range(AT_ONCE):
+            if not self._backlog:
+                return
+            if (step := next(self._backlog[0], None)) is None:
+                self._backlog.popleft()
+            else:
+                step(now)
+
+    def _answer_waiting(self, request: JoinRequest, token: Hashable | None, now: float) -> None:
+        reply = replies.waiting(self._context, self._attempt, request.attempt, self.size)
+        self._context.outbox.answer(token, request.sender, reply)
+
+    def _answer_ward(self, ward: Ward, now: float) -> None:
+        """Send the view to a ward whose sponsor cannot, or refer a ward that was not admitted."""
+        assert self._epoch is not None, "the backlog ends with the membership"
+        context, view, joiner = self._context, self._epoch.configuration, ward.member
+        if not view.includes(joiner):
+            if ward.token is not None:
+                reply = replies.safe_to_join(context, self._epoch, joiner.endpoint, self.size)
+                context.outbox.answer(ward.token, joiner.endpoint, reply)
+        elif ward.sponsor is None or not view.includes(ward.sponsor.member):
+            context.outbox.send(joiner.endpoint, Snapshot(context.me, view, context.lineage.ids))

@@ -1,0 +1,85 @@
+"""Holds verified joiners while more keep arriving, so that one view admits them all."""
+
+from __future__ import annotations
+
+from math import inf
+
+from rapid.detection.timer_lag import TimerLag
+from rapid.overlay.member import Endpoint, Member
+from rapid.settings import Settings
+
+PATIENCE = 3
+"""Multiplies the batching times, because one large view change costs far less than several."""
+JOINERS_PER_DELAY = 50
+"""So many joiners extend the longest hold by one ``batch_max_delay``. A slower stream enters in parts."""
+JOINERS_PER_WINDOW = 1000
+"""So many joiners extend the wait for the next by one ``batch_idle_window``: seeds fall behind unevenly."""
+
+
+class Intake:
+    """The joiners that the next cut will admit. ``due`` is the time to :meth:`take` them.
+
+    The hold ends when no joiner has arrived for a moment. That moment is longer while a joiner has asked but
+    is not verified yet. After ``PATIENCE`` view changes in a row have interrupted a hold, the next one lasts
+    ``batch_max_delay`` at most, so that other changes cannot starve the joiners.
+    """
+
+    def __init__(self, settings: Settings, lag: TimerLag) -> None:
+        self._settings = settings
+        self._lag = lag
+        self._joiners: dict[Endpoint, Member] = {}
+        self._expected: set[Endpoint] = set()
+        self._began = inf
+        self._interruptions = 0
+        self.due = inf
+
+    def quiet_time(self, crowd: int, now: float) -> float:
+        """Return the seconds without news after which a crowd of this size seems to have arrived."""
+        count = max(crowd, len(self._joiners))
+        return self._settings.batch_idle_window * (1 + count / JOINERS_PER_WINDOW) + self._lag.at(now)
+
+    def expect(self, joiner: Endpoint, now: float) -> None:
+        """Wait for a joiner that has asked, or whose probes begin."""
+        if joiner not in self._joiners:
+            self._expected.add(joiner)
+            self._reschedule(now)
+
+    def add(self, joiner: Member, now: float) -> None:
+        """Hold a verified joiner."""
+        if self._joiners.get(joiner.endpoint) != joiner:
+            self._began = min(self._began, now)
+            self._joiners[joiner.endpoint] = joiner
+            self._expected.discard(joiner.endpoint)
+            self._reschedule(now)
+
+    def discard(self, joiner: Endpoint) -> bool:
+        """Forget a joiner, and return whether it was held."""
+        self._expected.discard(joiner)
+        return self._joiners.pop(joiner, None) is not None
+
+    def take(self) -> list[Member]:
+        """Return the joiners, and end the hold."""
+        joiners = list(self._joiners.values())
+        self._clear()
+        self._interruptions = 0
+        return joiners
+
+    def interrupt(self) -> None:
+        """Forget the joiners, because their epoch has ended."""
+        self._interruptions += bool(self._joiners)
+        self._clear()
+
+    def _clear(self) -> None:
+        self._joiners, self._expected = {}, set()
+        self._began = self.due = inf
+
+    def _reschedule(self, now: float) -> None:
+        if not self._joiners:
+            return
+        settings, count = self._settings, len(self._joiners) + len(self._expected)
+        if count == 1:
+            quiet = settings.join_idle_window
+        else:
+            quiet = self.quiet_time(count, now) * (PATIENCE if self._expected else 0.5)
+        delays = PATIENCE + count / JOINERS_PER_DELAY if self._interruptions < PATIENCE else 1
+        self.due = min(now + quiet, self._began + delays * settings.batch_max_delay)

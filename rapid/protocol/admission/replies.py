@@ -1,0 +1,55 @@
+"""Builds the answers of a seed to a joiner."""
+
+from __future__ import annotations
+
+from rapid.overlay.member import ClusterId, Endpoint
+from rapid.protocol.context import Context
+from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.join.join_attempt import JoinAttempt
+from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, JoinStatus
+from rapid.settings import Settings
+
+
+def mismatch(
+    request: JoinRequest, settings: Settings, cluster_id: ClusterId | None
+) -> tuple[str, object, object] | None:
+    """Return the first thing that a joiner and this cluster disagree on, with their values, or None."""
+    for name, theirs, ours in (
+        ("protocol version", request.protocol, PROTOCOL_VERSION),
+        ("k", request.k, settings.k),
+        ("h", request.h, settings.h),
+        ("l", request.l, settings.l),
+        ("cluster", request.expected_cluster_id or cluster_id, cluster_id),
+    ):
+        if theirs != ours:
+            return name, theirs, ours
+    return None
+
+
+def safe_to_join(context: Context, epoch: Epoch, joiner: Endpoint, crowd: int, attempt: int = 0) -> JoinReply:
+    """Build a member's reply, which names the joiner's observers."""
+    mine = epoch.configuration
+    return JoinReply(
+        context.me,
+        JoinStatus.SAFE_TO_JOIN,
+        mine.cluster_id,
+        mine.version,
+        mine.subjects(joiner),
+        "its quorum is lost" if epoch.quorum_lost else "",
+        context.node_id,
+        attempt,
+        recent=context.hold.recent,
+        hold=context.hold.notice(context.now),
+        remembers=context.remembers,
+        crowd=crowd,
+    )
+
+
+def waiting(context: Context, own: JoinAttempt | None, attempt: int, crowd: int) -> JoinReply:
+    """Build the reply of a seed that is still joining. It names the cluster that it has asked, if any."""
+    reply = JoinReply(context.me, JoinStatus.WAITING, None, 0, (), "", context.node_id, attempt, crowd=crowd)
+    reply.remembers = context.remembers
+    if own is not None:
+        reply.cluster_id, reply.version = own.cluster_id, own.version
+        reply.recent, reply.hold = own.recent, own.hold(context.now)
+    return reply

@@ -1,0 +1,171 @@
+"""Probes a cohort through a tree of sponsors, so that no process connects to every joiner."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Sequence
+from math import inf
+
+from rapid.overlay import memory_size
+from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.protocol.admission.cohort import HEIGHT, Cohort, Ward
+from rapid.protocol.admission.joiner_probes import (
+    REASONS,
+    CheckJoiner,
+    JoinerProbes,
+    ProbeJoiner,
+    Step,
+    Unreachable,
+    Verified,
+)
+from rapid.protocol.context import Context
+from rapid.protocol.messages import JOINERS_LIMIT, Joiners, JoinReply, JoinStatus
+
+MESSAGE_ROOM = 48 * 1024
+"""The estimated memory of the joiners in one message, in bytes. It keeps the message within one frame."""
+
+
+class Sponsor:
+    """Verifies the joiners that wait for the view after ``version`` of a cluster.
+
+    Joiners probe each other and report whom they have reached. This process probes the roots of their trees,
+    once a tree is complete or no more joiners arrive.
+    :meth:`repair` takes over where that has failed. ``verified`` collects the results for
+    the caller, and ``due`` is the next time to :meth:`wake`.
+    """
+
+    def __init__(self, context: Context, cluster_id: ClusterId, version: int) -> None:
+        self._context = context
+        self.cluster_id = cluster_id
+        self.version = version
+        self.cohort = Cohort()
+        self._probes = JoinerProbes(context.settings, checks=context.options.checks)
+        self._roots_at = inf
+        self.verified: list[Member] = []
+
+    @property
+    def due(self) -> float:
+        return min(self._roots_at, self._probes.due)
+
+    @property
+    def expects_more(self) -> bool:
+        """Whether the first probe of a ward may still be answered."""
+        return self._probes.expects_more
+
+    def enlist(self, joiner: Member, token: Hashable | None, now: float) -> bool:
+        """Add a joiner that has asked this process, and return whether it is new."""
+        if (known := self.cohort.find(joiner)) is not None:
+            known.token = token
+            return False
+        if (ward := self._add(joiner, token)) is None:
+            return False
+        wards = [one.member for one in self.cohort.place(ward)]
+        self._context.stats["joiners_delegated"] += len(wards)
+        for message in self.messages(wards, verified=False):
+            self._context.outbox.answer(token, joiner.endpoint, message)
+        for root in self.cohort.take_roots(HEIGHT):
+            self._probe(root, now)
+        self._roots_at = now + self._context.settings.batch_idle_window / 2
+        return True
+
+    def adopt(self, joiners: Sequence[Member], now: float) -> None:
+        """Probe the joiners that a seed has assigned to this process."""
+        for joiner in joiners:
+            if self.cohort.find(joiner) is None and (ward := self._add(joiner, None)) is not None:
+                self._probe(ward, now)
+
+    def on_report(self, joiners: Sequence[Member], checked: bool, sponsor: Ward, now: float) -> None:
+        """Record the joiners that a sponsor has reached. One that is a seed too brings its own."""
+        for joiner in joiners:
+            ward = self.cohort.find(joiner) or self._add(joiner, None)
+            if ward is None or ward is sponsor or ward.verified:
+                continue
+            if self._context.options.checks and not checked:
+                self._probe(ward, now)
+            else:
+                self._confirm(ward, sponsor, now)
+
+    def repair(self, now: float) -> list[Ward]:
+        """Probe the wards whose sponsors have failed, and return them."""
+        stranded = self.cohort.stranded()
+        for ward in stranded:
+            self._context.stats["wards_taken_over"] += 1
+            self._probe(ward, now)
+        return stranded
+
+    def forget(self, joiner: Member, now: float) -> None:
+        self._probes.forget(joiner.endpoint, joiner.node_id, now)
+        self.cohort.remove(joiner.endpoint)
+
+    def messages(self, joiners: Sequence[Member], *, verified: bool) -> list[Joiners]:
+        """Divide joiners into messages that each fit into one frame."""
+        groups: list[list[Member]] = []
+        room = 0
+        for joiner in joiners:
+            size = memory_size.of_member(joiner)
+            if size > room or len(groups[-1]) == JOINERS_LIMIT:
+                groups.append([])
+                room = MESSAGE_ROOM
+            groups[-1].append(joiner)
+            room -= size
+        me, checked = self._context.me, self._context.options.checks
+        return [Joiners(me, self.cluster_id, self.version, tuple(one), verified, checked) for one in groups]
+
+    # -- the probes of this process
+
+    def wake(self, now: float) -> None:
+        if now >= self._roots_at:
+            self._roots_at = inf
+            for root in self.cohort.take_roots():
+                self._probe(root, now)
+        self._run_steps(self._probes.wake(now), now)
+
+    def answered(self, endpoint: Endpoint, node_id: NodeId, now: float) -> None:
+        self._run_steps(self._probes.answered(endpoint, node_id, now), now)
+
+    def refused(self, endpoint: Endpoint) -> None:
+        self._probes.refused(endpoint)
+
+    def health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
+        self._run_steps(self._probes.health_checked(endpoint, node_id, passed, now), now)
+
+    # -- helpers
+
+    def _add(self, joiner: Member, token: Hashable | None) -> Ward | None:
+        ward = self.cohort.add(joiner, token)
+        self._context.stats["dropped:joiner"] += ward is None
+        return ward
+
+    def _probe(self, ward: Ward, now: float) -> None:
+        ward.sponsor = None
+        self._run_steps(self._probes.admit(ward.member, self.version, None, now) or (), now)
+
+    def _confirm(self, ward: Ward, sponsor: Ward | None, now: float) -> None:
+        verified = self.cohort.confirm(ward, sponsor)
+        if verified and sponsor is not None:
+            self._probes.forget(ward.member.endpoint, ward.member.node_id, now)
+        self.verified += (one.member for one in verified)
+
+    def _run_steps(self, steps: Sequence[Step], now: float) -> None:
+        context = self._context
+        for step in steps:
+            match step:
+                case ProbeJoiner(member):
+                    context.probe(member)
+                case CheckJoiner(member):
+                    context.request_health_check(member)
+                case Verified(joiner) if (ward := self.cohort.find(joiner.member)) is not None:
+                    self._confirm(ward, None, now)
+                case Unreachable(joiner, reason) if (ward := self.cohort.find(joiner.member)) is not None:
+                    self._refuse(ward, REASONS[reason])
+
+    def _refuse(self, ward: Ward, detail: str) -> None:
+        """Drop a ward that does not answer. If it has asked this process, tell it why."""
+        context = self._context
+        context.stats["joiners_unreachable"] += 1
+        if ward.verified:
+            return
+        self.cohort.remove(ward.member.endpoint)
+        if ward.token is not None:
+            me, where = context.me, (self.cluster_id, self.version)
+            reply = JoinReply(me, JoinStatus.UNREACHABLE, *where, (me,), detail, context.node_id)
+            context.outbox.answer(ward.token, ward.member.endpoint, reply)

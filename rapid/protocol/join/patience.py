@@ -1,0 +1,51 @@
+"""How long a joiner waits for an answer, so that a crowd of joiners does not overload its seeds."""
+
+from __future__ import annotations
+
+from rapid.settings import Settings
+
+FIRST_WAIT = 0.25
+"""The wait for one seed before the next is asked, in ``join_attempt_timeout``."""
+GROWTH = 4
+"""Each unanswered request multiplies that wait by this, up to as many ``join_attempt_timeout``."""
+JOINERS_PER_TIMEOUT = 16
+"""So many other joiners at a seed extend the wait for admission by one ``join_attempt_timeout``."""
+LONGEST = 15
+"""The longest wait in a crowd, in ``join_attempt_timeout``."""
+
+
+def longest_wait(settings: Settings) -> float:
+    """Return the longest time in which a joiner does not repeat its request, in seconds."""
+    return LONGEST * settings.join_attempt_timeout
+
+
+class Patience:
+    """Backs off from silent seeds, and follows the crowd that a seed reports."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._wait = FIRST_WAIT
+        self._progress = (0, 0)
+
+    def wait_for_seed(self, *, is_last: bool, backs_off: bool) -> float:
+        """Return the seconds to wait for the seed that is being asked. A round waits longer for its last."""
+        wait = max(self._wait if backs_off else FIRST_WAIT, float(is_last))
+        self._wait = min(GROWTH * wait, GROWTH)
+        return self._settings.join_attempt_timeout * wait
+
+    def heard(self, crowd: int = 0) -> None:
+        """Record an answer or a failed connection. Only a crowded seed is expected to be slow again."""
+        self._wait = GROWTH if crowd else FIRST_WAIT
+
+    def wait_in_crowd(self, usual: float, crowd: int) -> float:
+        """Return the seconds to wait at a seed with so many joiners; at most half of the timeout."""
+        settings = self._settings
+        wanted = usual + settings.join_attempt_timeout * crowd / JOINERS_PER_TIMEOUT
+        return max(usual, min(wanted, longest_wait(settings), settings.join_timeout / 2))
+
+    def is_progress(self, version: int, crowd: int) -> bool:
+        """Return whether a seed's crowd has grown, or has had another view, since the last reply."""
+        if not crowd or (version, crowd) <= self._progress:
+            return False
+        self._progress = version, crowd
+        return True
