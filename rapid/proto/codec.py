@@ -14,6 +14,7 @@ from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import ClusterId, Endpoint, NodeId
 from rapid.proto import pieces, value_parts, values, work
 from rapid.proto import rapid_pb2 as pb
+from rapid.proto.members import MEMBERS, encode_members
 from rapid.proto.pieces import Encoded
 from rapid.proto.values import (
     CONFIGURATION,
@@ -528,15 +529,16 @@ def _pack_snapshot(message: Snapshot) -> pb.Snapshot:
 
 
 def _pack_configuration(configuration: Configuration) -> pb.Snapshot:
-    return pb.Snapshot(
+    packed = pb.Snapshot(
         cluster_id=configuration.cluster_id,
         version=configuration.version,
         k=configuration.k,
         digest=configuration.digest,
-        members=map(values.member, configuration.members),
         values=value_parts.pack(configuration.values),
         seats=map(values.member, configuration.seats),
     )
+    packed.MergeFromString(encode_members(MEMBERS, configuration.members))
+    return packed
 
 
 def read_snapshot(raw: pb.Snapshot, sender: Endpoint) -> Snapshot:

@@ -52,6 +52,10 @@ class CatchUp:
         self._answered: dict[Endpoint, float] = {}
         """When each peer outside the view was last answered, oldest first."""
         self._unequal: dict[Endpoint, tuple[int, int]] = {}
+        self.missed: Cuts | None = None
+        """The missed cuts that a peer has sent, until all are applied."""
+        self.is_applying = False
+        """Whether a large cut is being applied. A peer that is ahead would send the same cut again."""
 
     def installed(self, before: Configuration | None, cut: Cut | None) -> None:
         """Record a newly installed configuration. ``cut`` is None after a snapshot."""
@@ -59,6 +63,8 @@ class CatchUp:
             self._history.append(before.version, cut)
         else:
             self._history.clear()
+            self.missed = None
+        self.is_applying = False
         self._asked_at.clear()
         self._strangers.clear()
         self._unequal.clear()
@@ -76,7 +82,7 @@ class CatchUp:
         asked = self._asked_at if peer in mine else self._strangers
         while (first := next(iter(asked), None)) is not None and asked[first] + pause <= now:
             del asked[first]
-        if peer in asked:
+        if peer in asked or self.is_applying:
             return
         if asked is self._strangers and len(asked) >= STRANGERS:
             self._outbox.stats["dropped:catch_up_request"] += 1

@@ -58,7 +58,8 @@ class Node:
         me: The address at which the others reach this process.
         rng: The only source of randomness.
         options: Its options and settings.
-        apply: Applies a cut to a configuration. A simulation shares the result among its members.
+        apply: Applies a cut to a configuration, in place of the node's own steps. A simulation shares the
+            result among its members.
     """
 
     def __init__(
@@ -67,7 +68,7 @@ class Node:
         rng: Random,
         options: NodeOptions,
         *,
-        apply: Callable[[Configuration, Cut], Configuration] = Configuration.apply,
+        apply: Callable[[Configuration, Cut], Configuration] | None = None,
     ) -> None:
         self.settings: Settings = options.settings
         self._context = Context(me, rng, options)

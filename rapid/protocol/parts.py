@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from math import inf
 
 from rapid.detection.failure_detector import WindowedDetector
 from rapid.detection.monitor import Monitor
-from rapid.overlay.configuration import Configuration
-from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.admission.join_handler import JoinHandler
+from rapid.protocol.applier import Applier, Apply
 from rapid.protocol.catch_up import CatchUp
 from rapid.protocol.context import Context
 from rapid.protocol.join.bootstrap_election import BootstrapElection
@@ -35,7 +34,7 @@ State = New | Joining | Membership | Rejoining | Departing | Closed
 class Parts:
     """The parts that last for the life of a node, and ``state``, which only ``transitions.py`` changes."""
 
-    def __init__(self, context: Context, apply: Callable[[Configuration, Cut], Configuration]) -> None:
+    def __init__(self, context: Context, apply: Apply | None) -> None:
         options, settings = context.options, context.settings
         default_detector = WindowedDetector(settings.detector_window, settings.detector_failures)
         self.context = context
@@ -56,7 +55,7 @@ class Parts:
         self.search = Search(context)
         self.rivals = Rivals(context, self.search)
         self.succession = Succession(context)
-        self.apply = apply
+        self.applier = Applier(apply)
         self.cluster_id = options.cluster_id
         """The only cluster that this process joins, or the one that has replaced it."""
         self.backoff = settings.join_backoff
@@ -68,6 +67,8 @@ class Parts:
     @property
     def due(self) -> float:
         """The next time at which any part has something to do."""
+        if self.applier.due < inf:  # the timers of a decided epoch no longer run, and would stay due
+            return self.applier.due
         # read for each input, so comparisons replace the slower min()
         due, monitor = self.state.due, self.monitor.due
         if monitor < due:

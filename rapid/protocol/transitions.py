@@ -177,25 +177,47 @@ def settle(parts: Parts, now: float) -> None:
     """Let the epoch do what is due, and install each cut that it has decided."""
     state, context = parts.state, parts.context
     if not isinstance(state, Membership):
+        parts.applier.cancel()
         return
     if state.move is not None and state.move.failure is not None:
         fail_move(parts, state, state.move.failure, now)
     had_quorum = not context.quorum_lost
     while isinstance(state := parts.state, Membership) and (cut := state.settle(now)) is not None:
-        successor = parts.apply(state.configuration, cut)
+        if not parts.applier.has_begun(state.configuration):
+            state.announce(cut)
+        if (successor := parts.applier.advance(state.configuration, cut, now)) is None:
+            parts.catch_up.is_applying = True
+            return
         rank = state.epoch.agreement.instance.decided_rank
         context.stats[
             "fast_decisions" if rank == FAST else "classic_decisions" if rank.round else "learned_decisions"
         ] += 1
-        state.announce(cut)
         install(parts, state, successor, cut, now)
         if rank == NO_RANK:  # it was learned from a member, which knows it
             on_version_seen(parts, successor.version, now)
+        if parts.state is state:
+            adopt_missed(parts, state)
+    parts.applier.cancel()  # a snapshot may have overtaken it
     if context.quorum_lost and isinstance(state, Membership):
         if had_quorum:
             parts.search.schedule(now)
         if state.has_ended:
             on_cluster_ended(parts, state, now)
+
+
+def adopt_missed(parts: Parts, state: Membership) -> None:
+    """Adopt this epoch's decision, if the latest answer to a request for missed cuts contains it."""
+    missed, mine = parts.catch_up.missed, state.configuration
+    if missed is None:
+        return
+    at = mine.version - missed.version
+    if missed.cluster_id != mine.cluster_id or not 0 <= at < len(missed.cuts):
+        parts.catch_up.missed = None
+    elif state.epoch.agreement.adopt(missed.cuts[at]):
+        parts.context.stats["cuts_caught_up"] += 1
+    else:
+        parts.catch_up.missed = None
+        parts.context.outbox.reject("contradicting_cut", missed.sender)
 
 
 def install(

@@ -15,7 +15,7 @@ from rapid.settings import Settings
 
 
 def new_node(me: Endpoint, settings: Settings, rng: Random, *, expected: int = 1, **options: Any) -> Node:
-    apply = options.pop("apply", Configuration.apply)
+    apply = options.pop("apply", None)
     return Node(me, rng, NodeOptions(settings=settings, bootstrap_expect=expected, **options), apply=apply)
 
 

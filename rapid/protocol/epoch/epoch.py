@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from math import inf
 
@@ -15,6 +16,7 @@ from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.overlay.steps import AT_ONCE, PAUSE
 from rapid.protocol.context import Context
 from rapid.protocol.epoch import audience
 from rapid.protocol.epoch.agreement import Agreement
@@ -90,6 +92,10 @@ class Epoch:
             context, configuration, self.detector, self.gossip, max_failures
         )
         self.batch: AlertBatch = AlertBatch(settings, began=-inf if configuration.size == 1 else now)
+        self._backlog: deque[Alert] = deque()
+        """The alerts of a large batch that the cut detector has not received yet."""
+        self._step_at = inf
+        """When to continue with the backlog or with a large proposal."""
         self._own = OwnReports(me, settings.report_lifetime)
         self._reinforcement = Reinforcement(self.detector, settings.reinforcement_timeout, context.stats)
         self._quorum_check = QuorumCheck(context, configuration)
@@ -110,6 +116,8 @@ class Epoch:
     @property
     def due(self) -> float:
         """When to call :meth:`wake`."""
+        if self._backlog:
+            return self._step_at
         # read twice for each input, so comparisons replace the slower min()
         due, gossip = self.batch.due, self.gossip.due
         if gossip < due:
@@ -124,6 +132,8 @@ class Epoch:
             due = self._survey.due
         if self._propose_at < due:
             due = self._propose_at
+        if self._step_at < due:
+            due = self._step_at
         if self._offer_at < due:
             due = self._offer_at
         return self._expire_joiners_at if self._expire_joiners_at < due else due
@@ -208,9 +218,8 @@ class Epoch:
         """Report verified joiners on all rings at once, so that every voter proposes all of them."""
         rings = (1 << self.configuration.k) - 1
         observer = self._me if self.configuration.is_single else None
-        for joiner in joiners:
-            self._add_alert(Alert(observer, joiner, Status.UP, rings), None, now)
-        self._evaluate(now)
+        self._backlog += (Alert(observer, joiner, Status.UP, rings) for joiner in joiners)
+        self._step(now)
 
     @property
     def review_due(self) -> float:
@@ -284,11 +293,12 @@ class Epoch:
         """Run all timers that are due. Return the unstable joiners that this member must probe."""
         if now >= self.batch.due:
             alerts = self.batch.take()
-            for alert in alerts:
-                self._add_alert(alert, None, now)
+            self._backlog += alerts
             if self._waits_for_voters(alerts):
                 self._propose_at = now + VOTER_WAIT * self._settings.gossip_interval
-            self._evaluate(now)
+            self._step(now)
+        elif now >= self._step_at:
+            self._step(now)
         if now >= self._offer_at:
             self._offer_writes(now)
         if now >= self._propose_at:
@@ -304,10 +314,19 @@ class Epoch:
             self._quorum_check.look(now)
             if self._survey is not None:
                 self._advance_survey(self._survey, now)
-        self.gossip.wake(now)
+        if not self._backlog:  # the other voters would propose a part of it
+            self.gossip.wake(now)
         return joiners
 
     # -- helpers
+
+    def _step(self, now: float) -> None:
+        """Pass some alerts of the backlog to the cut detector, and evaluate them after the last."""
+        backlog = self._backlog
+        for _ in range(min(len(backlog), AT_ONCE)):
+            self._add_alert(backlog.popleft(), None, now)
+        self._step_at = now + PAUSE if backlog else inf
+        self._evaluate(now)
 
     def _waits_for_voters(self, alerts: Sequence[Alert]) -> bool:
         """Return whether to delay the proposal for leaves and updates that other voters may be reporting.
@@ -368,7 +387,7 @@ class Epoch:
 
     def _evaluate(self, now: float) -> None:
         """Propose a cut when no subject is unstable; otherwise watch those that are."""
-        if self.detector.empty or self.decided is not None or not self.votes:
+        if self.detector.empty or self.decided is not None or not self.votes or self._step_at < inf:
             return
         if self.agreement.proposal is None and self._propose_at == inf:
             self._propose(now)
@@ -386,7 +405,9 @@ class Epoch:
     def _propose(self, now: float) -> None:
         """Propose the detector's cut, or an epoch reset if stale joiners fill the memory budget."""
         inferred = self.detector.implicit
-        proposal = self.detector.propose()
+        proposal = self.detector.propose_step()
+        if self.detector.is_building:
+            self._step_at = now + PAUSE
         if proposal is None and now >= self._crowded_after and self.detector.is_crowded:
             proposal = Cut.of()
         self._stats["implicit_alerts"] += self.detector.implicit - inferred

@@ -38,13 +38,13 @@ from rapid.protocol.recovery.ranking import ClusterSummary
 from rapid.protocol.steps import common
 from rapid.protocol.steps.common import Handler, Token
 from rapid.protocol.transitions import (
+    adopt_missed,
     complete_move,
     fail_move,
     follow_successor,
     force,
     install,
     on_version_seen,
-    settle,
 )
 
 # -- probes
@@ -186,14 +186,8 @@ def on_snapshot(parts: Parts, state: Membership, snapshot: Snapshot, token: Toke
 
 
 def on_cuts(parts: Parts, state: Membership, message: Cuts, token: Token, now: float) -> None:
-    for at, cut in enumerate(message.cuts):
-        if parts.state is not state or message.version + at != state.configuration.version:
-            continue
-        if not state.epoch.agreement.adopt(cut):
-            parts.context.outbox.reject("contradicting_cut", message.sender)
-            return
-        settle(parts, now)
-        parts.context.stats["cuts_caught_up"] += 1
+    parts.catch_up.missed = message
+    adopt_missed(parts, state)
 
 
 def on_join_request(parts: Parts, state: Membership, request: JoinRequest, token: Token, now: float) -> None:
