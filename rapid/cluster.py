@@ -324,8 +324,7 @@ class Cluster:
                 await self.bind()
             run, settings = self._require_bound(), self._options.settings
             limit = lookup_timeout(settings) + settings.join_timeout + JOIN_REPORT_TIMEOUT
-            async with asyncio.timeout(None if limit == inf or run.resumes else limit):
-                return await asyncio.wrap_future(run.join())
+            return await _await_view(run, None if limit == inf or run.resumes else limit)
         except TimeoutError as error:
             unfinished = self._explain_timeout()
             await self._abandon()
@@ -813,3 +812,16 @@ def _cluster_id(text: str) -> ClusterId:
 
 
 deprecated.install(__name__)
+
+
+async def _await_view(run: MemberRun, limit: float | None) -> View:
+    """Join, and wait for the first view. The limit begins anew while a crowd of joiners makes progress."""
+    joined, extended = asyncio.wrap_future(run.join()), 0
+    try:
+        while not (await asyncio.wait([joined], timeout=limit))[0]:
+            before, extended = extended, run.counts()["join_timeouts_extended"]
+            if extended == before:
+                raise TimeoutError
+        return joined.result()
+    finally:
+        joined.cancel()

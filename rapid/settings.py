@@ -51,10 +51,11 @@ class Settings:
     10). A higher value tolerates more message loss and detects failures later."""
     batch_idle_window: float = 0.1
     """Seconds without a new alert after which the collected alerts are sent. A longer window puts more
-    changes into one view and delays each of them. A member that is alone halves it for the first joins."""
+    changes into one view and delays each of them. A crowd of joiners is awaited for up to three times as
+    long, and longer when they are thousands."""
     batch_max_delay: float = 0.5
     """Seconds that an alert is held back at most, however many follow it. A longer delay puts more changes
-    into one view. A member that is alone waits at least three times as long, so that a whole cluster joins at
+    into one view. A crowd of joiners is held at least three times as long, so that a whole cluster joins at
     once."""
     join_idle_window: float = 0.02
     """Seconds that replace ``batch_idle_window`` for a single joiner. A longer window delays the joiner and
@@ -91,7 +92,8 @@ class Settings:
     ``join_attempt_timeout``. A longer pause spares the seeds and delays the joiner."""
     join_timeout: float = 30.0
     """Seconds that a process tries to join before it gives up, ``inf`` for no limit. It also limits each
-    attempt of a member to join a larger cluster. Raise it where seeds may start late."""
+    attempt of a member to join a larger cluster. It begins anew while a crowd of joiners at the seed grows.
+    Raise it where seeds may start late."""
     join_warning: float = 10.0
     """Seconds without a cluster, at the start or after an eviction, until a warning says what is waited for.
     It is repeated after twice as long each time, up to 64 times as long. A longer time gives fewer

@@ -297,6 +297,13 @@ def _load_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--nodes", type=numbers, default=default.nodes, metavar="N,...", help="sizes (100,300,1000)")
     add(
+        "--seed-members",
+        type=int,
+        default=default.seeds,
+        metavar="N",
+        help="members that the others join through (1)",
+    )
+    add(
         "--voters",
         type=numbers,
         default=default.voters,
@@ -321,7 +328,12 @@ def _load_options(parser: argparse.ArgumentParser) -> None:
 
 def _load_study(args: argparse.Namespace) -> LoadStudy:
     return LoadStudy(
-        nodes=args.nodes, voters=args.voters, per_core=args.per_core, crashed=args.crashed, seed=args.seed
+        nodes=args.nodes,
+        voters=args.voters,
+        per_core=args.per_core,
+        crashed=args.crashed,
+        seed=args.seed,
+        seeds=args.seed_members,
     )
 
 
@@ -332,12 +344,15 @@ def _load_table(study: LoadStudy, rows: list[Load]) -> str:
             str(row.voters or "all"),
             *("-" if seconds is None else f"{seconds:.2f}" for seconds in (row.bootstrap, row.crash)),
             f"{1000 * row.cpu:.0f}",
+            str(row.sizes),
         ]
         for row in rows
     ]
     return (
         f"Virtual seconds until all agree, with {study.per_core} members on each core, and -: not in time\n"
-        + _align(["N", "voters", "bootstrap", f"crash of {study.crashed}", "its CPU ms per member"], lines)
+        + _align(
+            ["N", "voters", "bootstrap", f"crash of {study.crashed}", "its CPU ms per member", "sizes"], lines
+        )
     )
 
 

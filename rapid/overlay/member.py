@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv6Address
 from random import Random
 from typing import NamedTuple, NoReturn, Self
 
 from rapid.errors import EndpointError, MetadataError, SettingsError
+from rapid.records import dataclass
 
 METADATA_LIMIT = 16 * 1024
 HOST_LIMIT = 255

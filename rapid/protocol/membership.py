@@ -180,17 +180,16 @@ class Membership:
 
     def announce(self, cut: Cut) -> None:
         """Send the decision to some neighbours, without the contents to those that have them, and to the
-        members that this one has to notify. Without a vote, it was notified by a voter."""
+        members that this one has to notify."""
         mine, gossip = self.configuration, self.epoch.gossip
-        if not self.epoch.votes:
-            return
         short, whole = (
             Decided(self._context.me, mine.cluster_id, mine.version, cut.digest, contents)
             for contents in (None, cut)
         )
-        informed = gossip.informed(cut)
-        for neighbour in audience.announced(gossip.neighbours, self._context.me):
-            self._context.outbox.send(neighbour, short if neighbour in informed else whole)
+        if self.epoch.votes:
+            informed = gossip.informed(cut)
+            for neighbour in audience.announced(gossip.neighbours, self._context.me):
+                self._context.outbox.send(neighbour, short if neighbour in informed else whole)
         for endpoint in audience.notified(mine, cut, self._context.me):
             self._context.outbox.send(endpoint, whole)
 

@@ -25,6 +25,8 @@ class Load:
     """The time from the crash until all others agree on it."""
     cpu: float
     """The mean CPU seconds per member from the crash until the agreement."""
+    sizes: int = 0
+    """The number of distinct cluster sizes that members saw in the bootstrap."""
 
 
 class Part(NamedTuple):
@@ -47,14 +49,18 @@ class LoadStudy:
     per_core: int = 1
     crashed: int = 10
     seed: int = 1
+    seeds: int = 1
+    """The number of members through which the others join."""
 
     def __post_init__(self) -> None:
         if self.per_core < 1:
             raise ScenarioError("per_core", f"{self.per_core} members; take at least 1")
         if self.crashed < 1:
             raise ScenarioError("crashed", f"{self.crashed} members; take at least 1")
+        if self.seeds < 1:
+            raise ScenarioError("seeds", f"{self.seeds} members; take at least 1")
         for nodes in self.nodes:
-            least = max(2 * self.crashed, *self.voters) + 1
+            least = max(2 * self.crashed, self.seeds, *self.voters) + 1
             if nodes < least:
                 raise ScenarioError(
                     "nodes", f"{nodes} members; take at least {least}, so that a majority of them stays"
@@ -73,8 +79,8 @@ class LoadStudy:
         world = self._start_founder(part, costs)
         world.start()
         bootstrap = _time_agreement(world)
-        # form this cluster without CPU costs, so that the crash is measured even if a bootstrap would time
-        # out
+        sizes = len({view.configuration.size for process in world.live for view in process.views})
+        # without CPU costs, so that the crash is measured even if a bootstrap would time out
         world = self._start_founder(part, Processors(members=self.per_core))
         world.start()
         world.expect_agreement(scenarios.BOOTSTRAP_TIMEOUT)
@@ -83,7 +89,7 @@ class LoadStudy:
         others = [host.endpoint for host in world.hosts[part.voters or 1 :]]
         world.crash(world.rng.sample(others, self.crashed))
         crash = _time_agreement(world)
-        return Load(part.nodes, part.voters, bootstrap, crash, world.cpu / part.nodes)
+        return Load(part.nodes, part.voters, bootstrap, crash, world.cpu / part.nodes, sizes)
 
     def combined(self, measured: Iterable[Load]) -> list[Load]:
         """Combine the parts into one row for each number of voters and size, in the order given."""
@@ -94,9 +100,10 @@ class LoadStudy:
         """Return a world in which only the first member runs."""
         world = World(self.seed, processors=processors)
         voters = part.voters or part.nodes
-        world.add_members(voters)
+        seeds = [f"m{number}:7400" for number in range(self.seeds)] if self.seeds > 1 else None
+        world.add_members(voters, seeds=seeds)
         if voters < part.nodes:
-            world.add_members(part.nodes - voters, votes=False)
+            world.add_members(part.nodes - voters, seeds=seeds, votes=False)
         world.start(world.hosts[0].endpoint)
         world.expect_agreement(scenarios.BOOTSTRAP_TIMEOUT)
         return world

@@ -19,6 +19,7 @@ from rapid.protocol.messages import (
     Cuts,
     Decided,
     GossipBatch,
+    Joiners,
     JoinerUnreachable,
     JoinReply,
     JoinRequest,
@@ -156,9 +157,19 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             numbers,
             observers,
             cluster_name=names,
+            crowd=numbers,
         ),
         ObserveRequest: st.builds(
             ObserveRequest, me, members, cluster_ids, versions, st.booleans(), cluster_name=names
+        ),
+        Joiners: st.builds(
+            Joiners,
+            me,
+            cluster_ids,
+            versions,
+            st.lists(members, max_size=3).map(tuple),
+            st.booleans(),
+            st.booleans(),
         ),
         Admitted: st.builds(Admitted, me, cluster_ids, versions),
         JoinerUnreachable: st.builds(JoinerUnreachable, me, domain.endpoints, node_ids, grounds),

@@ -232,12 +232,12 @@ def test_a_leave_gets_through_when_the_first_message_about_it_is_lost() -> None:
 
 
 def test_a_decision_reaches_each_member_without_a_vote_once_and_one_that_leaves_twice() -> None:
-    world = mixed_cluster(5, 60)
+    world = mixed_cluster(5, 59)
     sent: list[object] = []
     world.watch(lambda _, message: sent.append(message) if isinstance(message, Decided) else None)
     world.leave(at(30))
-    expect_size(world, 64)
-    assert len(sent) == 60 + 1 + 5 * 4, "each voter notifies its share of the fleet, and the other voters"
+    expect_size(world, 63)
+    assert len(sent) == 59 + 1 + 5 * 4, "each voter notifies its share of the fleet, and the other voters"
 
 
 def test_a_member_learns_of_a_decision_by_probes_when_its_notification_is_lost() -> None:

@@ -72,12 +72,13 @@ class BulkJoin:
     def keep_waiting(self, request: JoinRequest, token: Hashable | None, attempt: JoinAttempt) -> bool:
         """Answer for a seed that is still joining. Return False to turn the joiner away instead."""
         context, cluster_id = self._context, attempt.cluster_id
-        if not (attempt.serves(request) and replies.mismatch(request, context.settings, cluster_id) is None):
+        if request.node_id.level < SPONSOR_LEVEL or replies.mismatch(request, context.settings, cluster_id):
             return False
-        self.asked(request, token, context.now)
-        if self.size:
+        self.asked(request, token, context.now)  # also another seed, so that it learns of the cluster at once
+        waits = bool(self.size) and attempt.serves(request)
+        if waits:
             self._answer_waiting(request, token, context.now)
-        return bool(self.size)
+        return waits
 
     def enlist(self, request: ObserveRequest, token: Hashable | None, now: float) -> bool:
         """Add a joiner to this process' cohort. Return False if it has to take the paper's way."""
@@ -100,9 +101,9 @@ class BulkJoin:
         ward = None if self._sponsor is None else self._sponsor.cohort.find(joiner)
         if self._sponsor is None or ward is None:
             return None
-        if ward.verified and not self._intake.discard(endpoint):
-            return True
-        self._sponsor.forget(joiner, now)
+        if not self._intake.discard(endpoint) and ward.verified and ward.reached:
+            return True  # it was passed upstream, or reported
+        self._sponsor.forget(ward, now)
         return False
 
     def on_joiners(self, message: Joiners, now: float) -> None:
@@ -162,7 +163,9 @@ class BulkJoin:
         self._attempt = attempt if attempt.contact is not None else None
         if self._followed != self._position:
             self._followed, self._sponsor = self._position, None
-            self._backlog = deque([self._replay(self._answer_waiting)] if self.size else [])
+            self._backlog = deque(
+                [self._replay(self._answer_waiting)] if self.size and attempt.is_seed else []
+            )
             self._settle(now)
 
     def enter(self, epoch: Epoch, cut: Cut | None, now: float) -> None:

@@ -74,6 +74,11 @@ class Cohort:
             self._unverified.pop(endpoint, None)
             self._room += memory_size.of_joiner(ward.member)
 
+    def exclude(self, ward: Ward) -> None:
+        """Never verify this ward. It stays known, so that a sponsor's late report does not bring it back."""
+        ward.reached = False
+        self._unverified.pop(ward.member.endpoint, None)
+
     def place(self, newcomer: Ward) -> list[Ward]:
         """Make a ward the root of a tree, and return the wards that it has to probe."""
         full = next((height for height in range(HEIGHT) if len(self._roots[height]) >= WARDS), None)
@@ -93,11 +98,12 @@ class Cohort:
         return self._present(roots)
 
     def _present(self, wards: list[Ward]) -> list[Ward]:
+        """Return the wards that still wait to be verified."""
         return [ward for ward in wards if self._unverified.get(ward.member.endpoint) is ward]
 
     def confirm(self, ward: Ward, sponsor: Ward | None) -> list[Ward]:
         """Record that a sponsor, or this process, has reached a ward. Return the wards that this verifies."""
-        if ward.verified:
+        if not self._present([ward]) or (ward.reached and ward.sponsor is sponsor):
             return []
         ward.reached, ward.sponsor = True, sponsor
         if sponsor is not None and not sponsor.verified:

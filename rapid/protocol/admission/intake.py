@@ -6,6 +6,7 @@ from math import inf
 
 from rapid.detection.timer_lag import TimerLag
 from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.admission.crowd import LIMIT
 from rapid.settings import Settings
 
 PATIENCE = 3
@@ -40,7 +41,7 @@ class Intake:
 
     def expect(self, joiner: Endpoint, now: float) -> None:
         """Wait for a joiner that has asked, or whose probes begin."""
-        if joiner not in self._joiners:
+        if joiner not in self._joiners and len(self._expected) < LIMIT:
             self._expected.add(joiner)
             self._reschedule(now)
 

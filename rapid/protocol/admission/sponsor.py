@@ -76,8 +76,9 @@ class Sponsor:
     def on_report(self, joiners: Sequence[Member], checked: bool, sponsor: Ward, now: float) -> None:
         """Record the joiners that a sponsor has reached. One that is a seed too brings its own."""
         for joiner in joiners:
-            ward = self.cohort.find(joiner) or self._add(joiner, None)
-            if ward is None or ward is sponsor or ward.verified:
+            ward = self.cohort.at(joiner.endpoint) or self._add(joiner, None)
+            # another node id: a newer process has asked from that address
+            if ward is None or ward is sponsor or ward.verified or ward.member.node_id != joiner.node_id:
                 continue
             if self._context.options.checks and not checked:
                 self._probe(ward, now)
@@ -92,9 +93,10 @@ class Sponsor:
             self._probe(ward, now)
         return stranded
 
-    def forget(self, joiner: Member, now: float) -> None:
-        self._probes.forget(joiner.endpoint, joiner.node_id, now)
-        self.cohort.remove(joiner.endpoint)
+    def forget(self, ward: Ward, now: float) -> None:
+        """Stop verifying a joiner that has given up."""
+        self._probes.forget(ward.member.endpoint, ward.member.node_id, now)
+        self.cohort.exclude(ward)
 
     def messages(self, joiners: Sequence[Member], *, verified: bool) -> list[Joiners]:
         """Divide joiners into messages that each fit into one frame."""
@@ -136,7 +138,7 @@ class Sponsor:
         return ward
 
     def _probe(self, ward: Ward, now: float) -> None:
-        ward.sponsor = None
+        ward.sponsor, ward.reached = None, False
         self._run_steps(self._probes.admit(ward.member, self.version, None, now) or (), now)
 
     def _confirm(self, ward: Ward, sponsor: Ward | None, now: float) -> None:

@@ -12,10 +12,14 @@ import xxhash
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import Endpoint
+from rapid.overlay.member import SPONSOR_LEVEL, Endpoint
 
 FANOUT = 5
 """The number of gossip neighbours in a large cluster. Digests on probes reveal entries that were missed."""
+FORWARDS = 3
+"""The number of subjects to which a member without a vote passes a decision. Probes reveal a missed one."""
+NOTIFIED_BY_VOTERS = 64
+"""The largest cluster in which the voters send a decision to all other members themselves."""
 VOTERS_TOLD = 5
 """How many voters a member without a vote sends its reports to. The voters pass them on to each other, but
 where all of them have the same reports at once, they propose the same cut."""
@@ -40,12 +44,20 @@ def announced(neighbours: Sequence[Endpoint], me: Endpoint) -> Sequence[Endpoint
 
 
 def notified(configuration: Configuration, cut: Cut, me: Endpoint) -> list[Endpoint]:
-    """Return this voter's share of the members that gossip will not tell of a cut.
+    """Return this member's share of the members that gossip will not tell of a cut.
 
-    These are non-voters, and leavers, which nobody probes any more. The remaining voters divide them: one
-    voter notifies each non-voter, and two notify each leaver.
+    These are non-voters, and leavers, which nobody probes any more. In a small cluster the remaining voters
+    divide them: one voter notifies each non-voter, and two notify each leaver. In a large one the decision
+    spreads along the overlay, whose connections are open already.
     """
     gone = {removal.endpoint: removal.left for removal in cut.removed}
+    if configuration.size > NOTIFIED_BY_VOTERS and configuration.level >= SPONSOR_LEVEL:
+        subjects = dict.fromkeys(configuration.subjects(me))
+        waiting = [one for one in subjects if one not in gone and not configuration.votes(one)]
+        leavers = [one for one in subjects if gone.get(one)]
+        return leavers + (waiting if configuration.votes(me) else waiting[:FORWARDS])
+    if not configuration.votes(me):
+        return []
     if configuration.all_vote and not any(gone.values()):
         return []
     voters = [voter for voter in configuration.voters if voter not in gone and voter in configuration]

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from math import inf
 
-from rapid.overlay.member import SPONSOR_LEVEL, ClusterId, Endpoint, Member
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.admission.cluster_name import names_differ
 from rapid.protocol.context import Context
 from rapid.protocol.join.bootstrap_election import BootstrapElection
@@ -111,6 +111,8 @@ class JoinAttempt:
         """The member that forwards the request to the observers."""
         self._admitted: Admitted | None = None
         self._last_problem = "no seed answered"
+        self._refusal: str | None = None
+        """A seed's refusal. It explains more than the silence of a seed that was asked later."""
         self.discovered(seeds)
         self._round = self._next_round()
         self.due = now
@@ -145,6 +147,8 @@ class JoinAttempt:
         if self._asked_version is None:
             self.due = inf
             return False
+        if not waits:
+            self._admitted = None  # nobody would read the view, and the members have to remove this process
         timeout = OBSERVE_ATTEMPTS * self._settings.join_attempt_timeout
         self._withdrawn_until = now + timeout if waits else now
         self._send_withdrawal(now)
@@ -254,8 +258,11 @@ class JoinAttempt:
     def serves(self, request: JoinRequest) -> bool:
         """Return whether this process, as a seed, may take that joiner along into its cluster."""
         is_follower = request.sender not in self._contacts.seeds and not request.candidate
-        is_joining = self._contacts.is_seed and self._withdrawn_until is None
-        return is_joining and is_follower and request.node_id.level >= SPONSOR_LEVEL
+        return is_follower and self.is_seed and self._withdrawn_until is None
+
+    @property
+    def is_seed(self) -> bool:
+        return self._contacts.is_seed
 
     def requested(self, request: JoinRequest, now: float) -> JoinStatus:
         """Answer a joiner while this process is not in a cluster itself."""
@@ -362,11 +369,11 @@ class JoinAttempt:
     ) -> Outcome | None:
         """Handle a final refusal. When all seeds refuse this process, the attempt has failed."""
         seeds = self._contacts.seeds
-        self._last_problem = f"{sender} refused: {detail}"
+        self._refusal = f"{sender} refused: {detail}"
         if asked is not None:
             self._refusals[asked[0]] = None
             if final and seeds and all(seed in self._refusals for seed in seeds):
-                return self._end(GaveUp(self._last_problem))
+                return self._end(GaveUp(self._refusal))
         self._ask_next_now(now)
         return None
 
@@ -444,7 +451,7 @@ class JoinAttempt:
         self.contact, self._waits_until = reply.sender, -inf
         self.recent, self._hold = reply.recent, reply.hold and (reply.hold, now)
         self._observers = dict.fromkeys((reply.sender, *reply.observers))
-        self._last_problem = not_admitted(reply, self.member.endpoint)
+        self._refusal, self._last_problem = None, not_admitted(reply, self.member.endpoint)
         # if the relay failed, ask each observer directly, so that each can give its reason
         relay = first_try or reply.crowd > 0
         request = ObserveRequest(self.member.endpoint, self.member, cluster_id, version, relay=relay)
@@ -512,7 +519,7 @@ class JoinAttempt:
     @property
     def reason(self) -> str:
         """The reason why joining is taking long."""
-        return self._last_problem + self._contacts.problems(self.member)
+        return (self._refusal or self._last_problem) + self._contacts.problems(self.member)
 
     def _end(self, outcome: Outcome) -> Outcome:
         self.due = inf

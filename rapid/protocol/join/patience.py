@@ -41,7 +41,7 @@ class Patience:
         """Return the seconds to wait at a seed with so many joiners; at most half of the timeout."""
         settings = self._settings
         wanted = usual + settings.join_attempt_timeout * crowd / JOINERS_PER_TIMEOUT
-        return max(usual, min(wanted, longest_wait(settings), settings.join_timeout / 2))
+        return min(wanted, longest_wait(settings), settings.join_timeout / 2) if crowd else usual
 
     def is_progress(self, version: int, crowd: int) -> bool:
         """Return whether a seed's crowd has grown, or has had another view, since the last reply."""

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 
 from rapid.protocol.node import Node
 from rapid.simulation.random_worlds.base import RandomWorld
+from rapid.simulation.random_worlds.crowds import CROWDS, Crowds
 from rapid.simulation.random_worlds.durable_voters import DURABLE_VOTERS, DurableVoters
 from rapid.simulation.random_worlds.forcing import FORCING, FORCING_EXTRAS, Forcing
 from rapid.simulation.random_worlds.intruder import INTRUDER, Intruder
@@ -56,6 +57,8 @@ KIND_BY_REMAINDER: dict[int, type[RandomWorld]] = {
     18: WritingFleet,
     28: WritingPowerLoss,
     38: WritingForcing,
+    26: Crowds,
+    30: Crowds,
 }
 """The kind of world by the seed modulo 40. All other seeds give :class:`RandomFaults`."""
 ALL_FAULTS = (
@@ -78,6 +81,7 @@ ALL_FAULTS = (
     *WRITING,
     *RESEEDING,
     *DURABLE_VOTERS,
+    *CROWDS,
 )
 """The names of all faults in all kinds of worlds."""
 

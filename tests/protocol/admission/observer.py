@@ -65,7 +65,7 @@ class Observer:
     def enter(self, configuration: Configuration) -> None:
         before = self.context.install(configuration)
         self.epoch = Epoch(self.context, configuration, self.now)
-        self.handler.enter(before, self.epoch, self.now)
+        self.handler.enter(before, self.epoch, None, self.now)
 
     def admit(self, *joiners: Member) -> None:
         """Enter the next view, which has these joiners."""

@@ -78,7 +78,7 @@ def test_nobody_is_its_own_neighbour() -> None:
 
 
 def test_a_voter_announces_a_decision_to_a_few_neighbours() -> None:
-    few, many = [at(number) for number in range(1, 6)], [at(number) for number in range(1, 21)]
+    few, many = [at(number) for number in range(1, FANOUT + 1)], [at(number) for number in range(1, 21)]
     assert announced(few, at(0)) == few
     chosen = announced(many, at(0))
     assert len(chosen) == FANOUT

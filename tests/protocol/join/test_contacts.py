@@ -204,7 +204,7 @@ def test_peers_cannot_make_a_round_endless() -> None:
     for number in range(2 * PEERS_LIMIT):
         peers.put_first(at(2 + number % 4))
         peers.add([Endpoint("10.1.0.1", 1 + number)])
-    assert len(peers) == 1 + PEERS_LIMIT
+    assert len(peers) == 1 + 4 + PEERS_LIMIT // 2, "a peer that is put first again only moves"
 
 
 def test_few_refusals_are_remembered() -> None:

@@ -35,10 +35,11 @@ ELSEWHERE = ClusterId(b"e" * 16)
 # -- whom it asks, and when
 
 
-def test_silent_seeds_are_asked_a_quarter_of_an_attempt_apart() -> None:
+def test_each_silent_seed_makes_the_wait_for_the_next_one_longer() -> None:
     joiner = JoinerHarness(at(1), at(2), at(3))
-    joiner.run(0.9)
-    assert joiner.asked == [(0.0, at(1)), (0.25, at(2)), (0.5, at(3))]
+    joiner.run(2.0)
+    assert [when for when, _ in joiner.asked] == [0.0, 0.25, 1.25]
+    assert {seed for _, seed in joiner.asked} == {at(1), at(2), at(3)}
 
 
 def test_a_silent_first_seed_costs_a_quarter_of_an_attempt() -> None:

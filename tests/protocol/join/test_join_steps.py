@@ -11,7 +11,7 @@ import pytest
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.join.contacts import CLUSTER_MEMORY
 from rapid.protocol.join.join_attempt import OBSERVE_ATTEMPTS, JoinAttempt
-from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
+from rapid.protocol.join.outcome import FoundCluster, Outcome
 from rapid.protocol.messages import (
     Admitted,
     ConfigurationRequest,
@@ -78,14 +78,6 @@ def test_the_last_seed_of_a_round_has_the_whole_time_to_answer() -> None:
     joiner.hears(2, OUTSIDE, 1, now)
     assert joiner.attempt.due == now + WAIT
     assert joiner.attempt.reason == f"seed {at(2)} is not in a cluster yet"
-
-
-def test_the_deadline_can_only_be_brought_forward() -> None:
-    joiner = Joiner(2, deadline=100.0)
-    joiner.attempt.expire(5.0)
-    joiner.attempt.expire(50.0)
-    assert joiner.attempt.wake(WAIT) is None
-    assert joiner.attempt.wake(5.0) == GaveUp(f"seed {at(2)} does not answer")
 
 
 def test_a_reply_that_nobody_asked_for_is_rejected() -> None:

@@ -26,6 +26,7 @@ def two_clusters(seed: int, *, merge: bool, more: int = 0, join: str = "m0:7400"
     for host in world.hosts:
         world.start(host.endpoint)
         world.run(1.0)
+    assert world.run_until(lambda: all(life.views for life in world.live), 2.0)
     founded = {life.views[0].configuration.cluster_id for life in world.live}
     assert len(founded) == 2
     return world

@@ -1,0 +1,84 @@
+"""Random worlds in which a crowd joins at once, while processes fail inside the trees of sponsors."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from rapid.overlay.member import Endpoint
+from rapid.protocol.messages import Joiners, Message, Snapshot
+from rapid.protocol.node import Node
+from rapid.settings import Settings
+from rapid.simulation.random_worlds.base import RECOVERY_TIMEOUT, RandomWorld
+from rapid.simulation.world import World
+
+
+class Crowds(RandomWorld):
+    """A crowd joins through a few seeds, which are members already or start with it.
+
+    Some joiners fail just when they report their wards or pass the view on. Later, some members crash. Every
+    process that is left has to be in the one cluster.
+    """
+
+    stream = "crowds"
+    shares = (0.0, 0.0, 0.2)
+
+    def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
+        rng = self.rng
+        self.world = world = World(
+            self.seed, rng.choice((Settings.lan(), Settings.local())), make_node=make_node, canary=canary
+        )
+        seeds = [f"m{number}:7400" for number in range(rng.choice((1, 1, 2, 3)))]
+        self.seeds = world.add_members(len(seeds), seeds=seeds)
+        votes = rng.random() < 0.5
+        self.crowd = world.add_members(rng.randint(24, 40 if votes else 80), seeds=seeds, votes=votes)
+        self.victims = rng.randint(0, 3)
+        self.failed: list[Endpoint] = []
+        self.moment = rng.choice((Joiners, Snapshot))
+
+    def course(self) -> None:
+        rng, world = self.rng, self.world
+        if early := self.seeds[: rng.choice((0, 1, len(self.seeds)))]:
+            world.start(early)
+            world.expect_agreement(RECOVERY_TIMEOUT)
+        world.watch(self._on_message)
+        world.start(over=rng.choice((0.0, 0.0, 0.05, 0.5)))
+        world.run(rng.choice((2.0, 10.0)))
+        self.victims = 0
+        world.heal()
+        self._expect_survivors()
+        self.begin_fault(CRASH)
+        crashed = rng.sample([one for one in self.crowd if one not in self.failed], rng.randint(1, 4))
+        self.failed += crashed
+        world.crash(crashed, silent=rng.random() < 0.3)
+        self._expect_survivors()
+
+    def _on_message(self, sender: Endpoint, message: Message) -> None:
+        serves = type(message) is self.moment and sender not in self.seeds and sender not in self.failed
+        if self.victims and serves and self.rng.random() < 0.7:
+            self.victims -= 1
+            self.failed.append(sender)
+            fault = self.rng.choice(list(SPONSOR_FAULTS))
+            self.begin_fault(fault)
+            if fault == CUT_OFF:  # at once, so that this very message is lost
+                SPONSOR_FAULTS[fault](self.world, sender)
+            else:
+                self.world.after(0.0, lambda: SPONSOR_FAULTS[fault](self.world, sender))
+
+    def _expect_survivors(self) -> None:
+        world = self.world
+        self.settle(one_cluster=True)
+        for member in (*self.seeds, *self.crowd):
+            if member not in self.failed and world.processes_of(member)[-1].membership is None:
+                world.violated("crowd", f"{member} was left out: {world.summary()}")
+
+
+CUT_OFF = "a sponsor is cut off"
+CRASH = "members of a crowd crash"
+SPONSOR_FAULTS: dict[str, Callable[[World, Endpoint], None]] = {
+    CUT_OFF: World.isolate,
+    "a sponsor crashes": World.crash,
+    "a sponsor crashes silently": lambda world, member: world.crash(member, silent=True),
+    "a sponsor pauses": lambda world, member: world.pause(member, 3.0),
+    "a sponsor gives up": World.leave,
+}
+CROWDS = (*SPONSOR_FAULTS, CRASH)
