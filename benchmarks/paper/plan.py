@@ -263,11 +263,16 @@ def _simulated(setup: Setup, number: int) -> Batches:
     yield steps, setup.jobs
 
 
+def _seed_members(nodes: int) -> str:
+    """Return the option for five seeds, where one could not accept all connections in time."""
+    return " --seed-members=5" if nodes > 3000 else ""
+
+
 def _growth(setup: Setup, number: int) -> Batches:
     steps = [
         Step(
             f"load-{nodes}-{voters}",
-            _python("rapid", f"simulate load --json --{nodes=} --{voters=}"),
+            _python("rapid", f"simulate load --json --{nodes=} --{voters=}{_seed_members(nodes)}"),
             2 + nodes / 30,
         )
         for nodes in sorted(setup.scale.growth, reverse=True)

@@ -119,6 +119,7 @@ def test_the_load_table(rapid_simulate: Run) -> None:
             f"{row['bootstrap']:.2f}",
             f"{row['crash']:.2f}",
             f"{1000 * row['cpu']:.0f}",
+            str(row["sizes"]),
         ]
         for row in rows
     ]

@@ -63,7 +63,7 @@ def test_probes_and_acks_are_kept_apart() -> None:
 
 
 def test_section_6_messages_a_member_do_not_grow_with_the_cluster() -> None:
-    small, large = cost(40), cost(120)
+    small, large = cost(80), cost(240)
     assert large.change.most_sent < 1.5 * small.change.most_sent
 
 

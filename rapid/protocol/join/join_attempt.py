@@ -258,7 +258,8 @@ class JoinAttempt:
     def serves(self, request: JoinRequest) -> bool:
         """Return whether this process, as a seed, may take that joiner along into its cluster."""
         is_follower = request.sender not in self._contacts.seeds and not request.candidate
-        return is_follower and self.is_seed and self._withdrawn_until is None
+        is_electing = self._election is not None and self.contact is None
+        return is_follower and self.is_seed and not is_electing and self._withdrawn_until is None
 
     @property
     def is_seed(self) -> bool:
@@ -339,8 +340,11 @@ class JoinAttempt:
 
     @property
     def _is_follower(self) -> bool:
-        """Whether this is the first join of a process that is not a seed. Only those come in thousands."""
-        return self._is_first_join and not self._contacts.is_seed
+        """Whether this is the first join of a process that is not a seed. Only those come in thousands.
+
+        An election counts the processes that ask each seed, so its participants keep asking all.
+        """
+        return self._is_first_join and not self._contacts.is_seed and self._election is None
 
     def _extend_deadline(self, now: float) -> None:
         if self._deadline < now + self._settings.join_timeout:

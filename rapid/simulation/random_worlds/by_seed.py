@@ -58,7 +58,6 @@ KIND_BY_REMAINDER: dict[int, type[RandomWorld]] = {
     28: WritingPowerLoss,
     38: WritingForcing,
     26: Crowds,
-    30: Crowds,
 }
 """The kind of world by the seed modulo 40. All other seeds give :class:`RandomFaults`."""
 ALL_FAULTS = (

@@ -12,6 +12,7 @@ import pytest
 
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.by_seed import KIND_BY_REMAINDER, kind_of, run_seed
+from rapid.simulation.random_worlds.crowds import Crowds
 from rapid.simulation.random_worlds.durable_voters import DurableVoters
 from rapid.simulation.random_worlds.forcing import Forcing
 from rapid.simulation.random_worlds.intruder import Intruder
@@ -50,6 +51,7 @@ KINDS = [
     WritingFleet,
     WritingPowerLoss,
     WritingForcing,
+    Crowds,
 ]
 BUDGET = 20
 """Worlds of a kind in which a planted bug must show."""
@@ -122,7 +124,7 @@ PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
 def test_every_kind_has_seeds_and_most_seeds_are_of_the_kind_that_suffers_everything() -> None:
     kinds = Counter(kind_of(seed) for seed in range(400))
     assert set(kinds) == {*KINDS, RandomFaults}
-    assert kinds[RandomFaults] == 110
+    assert kinds[RandomFaults] == 100
     assert kinds[RandomFaults] > 3 * max(count for kind, count in kinds.items() if kind is not RandomFaults)
     assert all(0 <= turn < 40 for turn in KIND_BY_REMAINDER)
 
