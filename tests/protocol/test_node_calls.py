@@ -454,10 +454,10 @@ def test_a_joiner_that_the_application_finds_unwell_is_not_admitted() -> None:
 def test_a_joiner_asks_the_next_seed_when_one_cannot_be_reached() -> None:
     process = Process(3)
     process.node.join([at(1), at(2)], 0.0)
-    assert [to for to, _ in process.sent(JoinRequest)] == [at(1)]
-    process.node.send_failed(at(1), 0.01, refused=False)
+    [(first, _)] = process.sent(JoinRequest)
+    process.node.send_failed(first, 0.01, refused=False)
     process.run(0.01)
-    assert [to for to, _ in process.sent(JoinRequest)] == [at(1), at(2)]
+    assert sorted(to for to, _ in process.sent(JoinRequest)) == [at(1), at(2)]
 
 
 def test_each_probe_comes_with_a_health_check_where_the_application_has_one() -> None:
@@ -535,13 +535,6 @@ def test_only_a_durable_node_puts_out_its_state_and_before_all_that_follows_from
     leaving.drain()
     leaving.leave(1.0)
     assert leaving.drain()[0] == Save(None), "although it is still a member"
-
-
-def test_a_joiner_turns_to_the_next_seed_as_soon_as_a_connection_fails() -> None:
-    process = joining(1, 2)
-    process.node.send_failed(at(1), 0.01, refused=False)
-    process.run(0.01)
-    assert [to for to, _ in process.sent(JoinRequest)] == [at(1), at(2)]
 
 
 def test_a_process_that_is_still_joining_forces_no_cluster() -> None:

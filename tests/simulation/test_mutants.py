@@ -159,10 +159,10 @@ def joiners_trickle_in() -> None:
 def many_come_and_go() -> None:
     world = stable_cluster(5, 1, Settings.lan(view_history=4))
     sizes = []
-    for count in range(48):
+    for count in range(80):
         world.restart(f"m{1 + count % 4}:7400")
         world.expect_agreement(30.0)
-        if count in (15, 47):
+        if count in (15, 79):
             world.run(5.0)
             sizes.append(state_size(world.live[0].node))
     assert sizes[1] <= sizes[0] + 20, "state grows with churn"
