@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import platform
 import shutil
@@ -79,6 +78,8 @@ def sent_traffic(address: str) -> Traffic:
 
 
 def _interface_address(name: str) -> str | None:
+    import fcntl  # absent on Windows, where all modules must be importable
+
     with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         return socket.inet_ntoa(fcntl.ioctl(probe, _SIOCGIFADDR, struct.pack("40s", name.encode()))[20:24])
     return None

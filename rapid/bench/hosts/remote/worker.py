@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import resource
 import signal
 import socket
 import sys
@@ -33,7 +32,7 @@ LEASE = 20
 PREFIX = b"rapid-bench "
 """Starts each line of the worker, because a login shell may print lines of its own."""
 _CONNECT_TIMEOUT = 5.0
-_ENDING = (signal.SIGALRM, signal.SIGHUP, signal.SIGINT, signal.SIGTERM)
+_ENDING = ("SIGALRM", "SIGHUP", "SIGINT", "SIGTERM")
 _sending = threading.Lock()
 
 
@@ -158,11 +157,13 @@ def send(**message: object) -> None:
 
 def main() -> None:
     """Serve requests until the input ends, the lease expires or a signal arrives. Then clean up."""
+    import resource  # absent on Windows, where all modules must be importable
+
     os.umask(0o022)
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    for number in _ENDING:
-        signal.signal(number, _stop)
+    for name in _ENDING:
+        signal.signal(signal.Signals[name], _stop)
     threading.Thread(target=_beat, daemon=True).start()
     worker = Worker()
     try:
@@ -197,8 +198,8 @@ def _beat() -> None:
 
 
 def _ignore_signals() -> None:
-    for number in _ENDING:
-        signal.signal(number, signal.SIG_IGN)
+    for name in _ENDING:
+        signal.signal(signal.Signals[name], signal.SIG_IGN)
 
 
 def _stop(number: int, frame: object) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import signal
@@ -12,7 +11,7 @@ import tarfile
 import tempfile
 from contextlib import suppress
 from pathlib import Path
-from typing import Literal
+from typing import IO, Literal
 
 from rapid.bench.hosts.remote.packet_filter import remove_table
 
@@ -40,7 +39,7 @@ class Workspace:
         self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=parent)).resolve()
         try:
             self._lock = (self.path / "lock.new").open("w")
-            fcntl.flock(self._lock, fcntl.LOCK_EX)
+            _acquire(self._lock)
             (self.path / "lock.new").rename(self.path / "lock")
             (self.path / SHELL).symlink_to("/bin/sh")
             # Ansible logs in without sudo, and must reach the directory
@@ -144,6 +143,13 @@ def _link_interpreter(environment: Path) -> None:
     (environment / "pyvenv.cfg").write_text(settings)
 
 
+def _acquire(lock: IO[str]) -> None:
+    """Lock the file until it is closed. Raises OSError if another process has locked it."""
+    import fcntl  # absent on Windows, where all modules must be importable
+
+    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
 def _table(path: Path) -> str:
     return path.name.replace("-", "_")
 
@@ -158,7 +164,7 @@ def _remove_if_abandoned(path: Path) -> None:
     # a running benchmark holds its lock, and another user's directory is not ours to remove
     with suppress(OSError), (path / "lock").open() as lock:
         if not path.is_symlink() and os.fstat(lock.fileno()).st_uid == os.geteuid():
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            _acquire(lock)
             _remove(path.resolve())
 
 
