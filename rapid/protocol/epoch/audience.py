@@ -16,8 +16,6 @@ from rapid.overlay.member import SPONSOR_LEVEL, Endpoint
 
 FANOUT = 5
 """The number of gossip neighbours in a large cluster. Digests on probes reveal entries that were missed."""
-FORWARDS = 3
-"""The number of subjects to which a member without a vote passes a decision. Probes reveal a missed one."""
 NOTIFIED_BY_VOTERS = 64
 """The largest cluster in which the voters send a decision to all other members themselves."""
 VOTERS_TOLD = 5
@@ -55,7 +53,7 @@ def notified(configuration: Configuration, cut: Cut, me: Endpoint) -> list[Endpo
         subjects = dict.fromkeys(configuration.subjects(me))
         waiting = [one for one in subjects if one not in gone and not configuration.votes(one)]
         leavers = [one for one in subjects if gone.get(one)]
-        return leavers + (waiting if configuration.votes(me) else waiting[:FORWARDS])
+        return leavers + (waiting if configuration.votes(me) else waiting[:FANOUT])
     if not configuration.votes(me):
         return []
     if configuration.all_vote and not any(gone.values()):
