@@ -131,6 +131,9 @@ def _two_die(seed: int) -> tuple[list[Moment], float, list[Endpoint]]:
     members = world.add_members(50)
     world.start()
     world.expect_agreement(within=60.0)
+    for member in members:  # with equal clocks all observers would report in the same instant
+        world.drift(member, world.rng.uniform(0.95, 1.05))
+    world.run(20.0)
     configuration = world.view_of(members[0])
     assert configuration is not None
     detector = CutDetector(configuration, H, L)

@@ -6,7 +6,7 @@ from collections import deque
 
 from rapid.proto.codec import encode
 from rapid.proto.frames import FrameWriter
-from rapid.protocol.messages import Decided, GossipBatch, Message
+from rapid.protocol.messages import Decided, GossipBatch, Joiners, Message
 from tests.protocol.harness import at
 
 from . import targets
@@ -81,4 +81,7 @@ def _overheard() -> list[tuple[object, Message]]:
     target.victim.force_new_cluster(net.now)
     net.settle(target.victim)
     net.run(4.0)
-    return said
+    # only a crowd sends these, and it would dwarf the rest
+    view, joiners = newcomer.configuration, (back.member, newcomer.member)
+    report = Joiners(at(1), view.cluster_id, view.version, joiners, verified=True)
+    return [*said, (target.victim.member.endpoint, report)]

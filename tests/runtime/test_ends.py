@@ -150,12 +150,12 @@ async def test_one_that_is_pinned_to_a_cluster_that_is_no_more_ends() -> None:
         outcast.cluster = cluster = await member(stack, V4, places, cluster_id=first.view.cluster_id)
         await until_all_agree([first, second, cluster])
         await outcast.put_out([first, second])
-        others = [
-            await stack.enter_async_context(Cluster(place, seeds=places[:1], settings=LOCAL))
-            for place in places
-        ]
-        await until_all_agree(others)
-        with capture_logs() as logs:
+        with capture_logs() as logs:  # it may end as soon as the others have started
+            others = [
+                await stack.enter_async_context(Cluster(place, seeds=places[:1], settings=LOCAL))
+                for place in places
+            ]
+            await until_all_agree(others)
             await until(lambda: cluster.status.state is MemberState.CLOSED)
         [reason] = [log["reason"] for log in logs if log["event"] == ENDED]
         assert "refused: its cluster is " in reason

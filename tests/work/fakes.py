@@ -114,7 +114,8 @@ class Stage:
         for item in changes:
             self.feed.publish(item)
             if isinstance(item, ViewChange | ViewGap):
-                installed = Mock(cluster_id=item.view.cluster_id, version=item.view.version, members=())
+                installed = Mock(cluster_id=item.view.cluster_id, version=item.view.version)
+                installed.summarise.return_value = ()
                 self.lease.on_installed(Installed(installed, None, 0))
                 if self.others_follow and self.driver.uses_lease:
                     self._renew(
