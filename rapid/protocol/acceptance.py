@@ -135,7 +135,7 @@ def _answer(name: str) -> Callable[[Header, AcceptanceContext], str | None]:
         if not here.catch_up.asked_lately(header.sender, here.now):
             # a sponsor and a seed may both send the first view
             repeated = header.kind is Snapshot and header.version <= mine.version and header.sender in mine
-            return f"{LATE}{name}" if repeated else f"unrequested_{name}"
+            return f"{LATE}snapshot" if repeated else f"unrequested_{name}"
         return _implausible(header, mine.version)
 
     return rule
