@@ -187,7 +187,7 @@ class BulkJoin:
         self._settle(now)
 
     def close(self) -> None:
-        """Forget all joiners: this process is no longer a member."""
+        """Discard the crowd and the cohort when the membership ends."""
         self._epoch = self._attempt = self._sponsor = None
         self._intake.interrupt()
         self._backlog.clear()

@@ -31,9 +31,6 @@ class Crowd:
         self._arrivals: dict[Endpoint, Arrival] = {}
         """Oldest first."""
 
-    def __len__(self) -> int:
-        return len(self._arrivals)
-
     @property
     def size(self) -> int:
         """The number of joiners, or 0 while they are too few to be a crowd."""
