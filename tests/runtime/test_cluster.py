@@ -58,15 +58,17 @@ async def test_one_can_listen_before_it_joins() -> None:
         assert (b.endpoint, endpoint.port != 0) == (endpoint, True)
         with pytest.raises(rapid.StateError, match="before start"):
             b.view  # noqa: B018 - it raises
-        # one that asks it is not let in, and comes in by another way
-        async with Cluster(ANY, seeds=[endpoint, a.endpoint]) as c:
-            assert {a.endpoint, c.endpoint} == set(c.view.endpoints)
-            assert b.stats["streams_accepted"] > 0
-            assert told == []
-            view = await b.start()
-            assert endpoint in view
+        # a process that asks it is admitted only after it has joined itself
+        c = Cluster(ANY, seeds=[endpoint])
+        try:
+            joining = asyncio.create_task(c.start())
+            await until(lambda: b.stats["messages_received"] > 0)
+            assert (a.view.endpoints, told, joining.done()) == ((a.endpoint,), [], False)
+            assert endpoint in await b.start()
+            await joining
             await until(lambda: a.view == b.view == c.view and bool(told))
-            await b.leave()
+        finally:
+            await asyncio.gather(b.close(), c.close())
 
 
 async def test_it_listens_and_starts_once() -> None:
