@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections import Counter
 from typing import NamedTuple
 
@@ -52,13 +53,11 @@ def capacity(descriptors: int | None = None) -> Capacity:
 
 def descriptor_limit() -> int:
     """Return how many file descriptors this process may have open at the same time."""
-    try:
-        import resource
-    except ModuleNotFoundError:  # only Unix has it
+    if not hasattr(os, "sysconf"):  # only Unix has it
         return DEFAULT_DESCRIPTORS
-    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    limit = os.sysconf("SC_OPEN_MAX")
     # "unlimited" becomes a number that is never reached
-    return 1 << 20 if soft == resource.RLIM_INFINITY else soft
+    return limit if 0 <= limit < 1 << 20 else 1 << 20
 
 
 class Openings:

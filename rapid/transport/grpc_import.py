@@ -14,7 +14,6 @@ gRPC that it has not inherited. See :func:`let_children_end`.
 from __future__ import annotations
 
 import os
-import re
 import sys
 from functools import cache
 from time import monotonic, sleep
@@ -42,7 +41,7 @@ ENDING_TIMEOUT = 0.2
 
 
 def _number(version: str) -> tuple[int, ...]:
-    return tuple(map(int, re.findall(r"\d+", version)[:2]))
+    return tuple(map(int, version.split(".")[:2]))
 
 
 _was_imported = "grpc._cython.cygrpc" in sys.modules

@@ -7,7 +7,7 @@ import errno
 import ipaddress
 import socket
 from collections import Counter
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Sequence
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -450,19 +450,29 @@ def _bind_error(family: int, kind: int, protocol: int, _: str, address: Any) -> 
     return None
 
 
+class _StreamHandler(grpc.RpcMethodHandler):  # type: ignore[misc]  # grpc is untyped
+    """Serves a stream of bytes in both directions. gRPC's factory imports a module, which takes 2 ms."""
+
+    request_streaming = response_streaming = True
+    request_deserializer = response_serializer = unary_unary = unary_stream = stream_unary = None
+
+    def __init__(self, serve: Callable[[object, Any], Awaitable[None]]) -> None:
+        self.stream_stream = serve
+
+
 class _Service(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc is untyped
     """Serves the streams of the protocol and of calls. Calls of other methods are counted."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
-        self._handler = grpc.stream_stream_rpc_method_handler(self._exchange)
+        self._handler = _StreamHandler(self._exchange)
 
     def service(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler | None:
         if details.method == METHOD:
             return self._handler
         if details.method == CALLS_METHOD:
             calls = self._transport.calls
-            return None if calls is None else grpc.stream_stream_rpc_method_handler(self._exchange_calls)
+            return None if calls is None else _StreamHandler(self._exchange_calls)
         self._transport.stats["rejected:method"] += 1
         return None
 
