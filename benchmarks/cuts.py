@@ -16,6 +16,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from importlib.util import find_spec
 from multiprocessing import get_context
 from pathlib import Path
@@ -153,7 +154,7 @@ class Process:
     def receive(self, frames: list[bytes]) -> None:
         """Decode frames, and pass their messages to the node."""
         for message in self.read(frames):
-            self.call(lambda now, message=message: self.node.receive(message, now))  # type: ignore[misc]
+            self.call(partial(self.node.receive, message))
 
     def send_snapshot(self, copies: int) -> None:
         """Encode the node's configuration for this many peers."""

@@ -15,7 +15,7 @@ class Echo(Askable[bytes]):  # type: ignore[misc]  # casty is installed only for
     payload: bytes
 
 
-@actor(initial=0)  # type: ignore[untyped-decorator]
+@actor(initial=0)  # type: ignore[untyped-decorator]  # casty is untyped
 async def echo(context: Context[int, Echo]) -> None:
     async for message in context.inbox:
         message.reply_to.tell(message.payload)

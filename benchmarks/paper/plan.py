@@ -78,7 +78,7 @@ SMALL = Scale(
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """What to measure, where, and the directory for the results."""
+    """The experiments to run, their hosts, and the directory for the results."""
 
     out: Path
     scale: Scale

@@ -16,7 +16,7 @@ _SUFFIX = ".step.json"
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
-    """What all steps of a part must share. ``machine`` is the one that runs ``make paper``."""
+    """The conditions of all steps of a part. ``machine`` is the one that runs ``make paper``."""
 
     code: str
     machine: str

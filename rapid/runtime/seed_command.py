@@ -23,7 +23,7 @@ async def run_command(arguments: Sequence[str], seconds: float, limit: int) -> b
     the last two cases, and on cancellation, the program is killed with its process group.
     """
     # threads, because asyncio's subprocesses depend on the application's event loop policy
-    process = subprocess.Popen(  # noqa: ASYNC220
+    process = subprocess.Popen(  # noqa: ASYNC220 - threads wait for it
         arguments, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, process_group=0
     )
 

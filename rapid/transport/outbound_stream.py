@@ -191,15 +191,15 @@ class UnresolvedError(OSError):
     """The name of a host has no address, or could not be resolved in time."""
 
 
-async def resolve(resolver: Resolver, host: str, timeout: float) -> tuple[str, ...]:  # noqa: ASYNC109
+async def resolve(resolver: Resolver, host: str, seconds: float) -> tuple[str, ...]:
     """Return the addresses of a host. Raises :class:`UnresolvedError`, or OSError without descriptors."""
     if is_address(host):
         return (host,)
     try:
-        async with asyncio.timeout(timeout):
+        async with asyncio.timeout(seconds):
             addresses = await resolver.addresses(host)
     except TimeoutError:
-        raise UnresolvedError(f"its name was not resolved within {timeout:g} s") from None
+        raise UnresolvedError(f"its name was not resolved within {seconds:g} s") from None
     except (OSError, UnicodeError) as error:
         if _out_of_descriptors(error):
             raise
@@ -209,9 +209,9 @@ async def resolve(resolver: Resolver, host: str, timeout: float) -> tuple[str, .
     return addresses
 
 
-async def await_greeting(call: Any, timeout: float) -> bool:  # noqa: ASYNC109
+async def await_greeting(call: Any, seconds: float) -> bool:
     """Return True once the peer has accepted a stream, or False once it has ended. Raises TimeoutError."""
-    async with asyncio.timeout(timeout):
+    async with asyncio.timeout(seconds):
         if SERVER_METADATA[0] in tuple(await call.initial_metadata()):
             return True
         # without a connection gRPC returns empty metadata first, and the status afterwards

@@ -249,7 +249,7 @@ class Lab:
         return yaml.safe_dump({"all": {"hosts": hosts, "vars": common}}, sort_keys=False)
 
     def start(self, arguments: str, directory: Path, inventory: str | None) -> Benchmark:
-        """Start a benchmark on the controller; on that alone if there is no inventory."""
+        """Start a benchmark on the controller. Without an inventory, the members run there as well."""
         command = [*RUN, *arguments.split()]
         if inventory is not None:
             directory.mkdir(exist_ok=True)
