@@ -83,4 +83,4 @@ class Intake:
         else:
             quiet = self.quiet_time(count, now) * (PATIENCE if self._expected else 0.5)
         delays = PATIENCE + count / JOINERS_PER_DELAY if self._interruptions < PATIENCE else 1
-        self.due = min(now + quiet, self._began + delays * settings.batch_max_delay)
+        self.due = min(now + quiet, self._began + delays * (settings.batch_max_delay + self._lag.at(now)))
