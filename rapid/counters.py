@@ -18,6 +18,7 @@ COUNTERS: Final[dict[str, str]] = {
     "epoch_resets_proposed": "Epoch resets that this member proposed: cuts that change no member.",
     "random_syncs": "Exchanges of all gossip with a member drawn at random.",
     "gossip_exchanges": "Exchanges of all gossip with a peer whose digest differed.",
+    "gossip_floods": "Epochs in which a large cluster had to flood its gossip instead of using the tree.",
     "late_gossip": "Gossip batches for a configuration that this member has replaced since.",
     "late_update": "Requests for an update from a former member that does not know of its removal.",
     "late_decision": "Decisions from a former member about a configuration that was replaced since.",

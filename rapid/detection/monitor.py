@@ -22,7 +22,7 @@ LAG_FACTOR = 5
 LAG_PER_SKIPPED_PROBE = 0.1
 """Seconds of timer lag for which one probe of a healthy subject is skipped."""
 MAX_SKIPPED_PROBES = 3
-"""The maximum number of probes skipped because of lag."""
+"""The maximum number of probes skipped because of lag, or of a view change."""
 STABLE_AFTER = 4
 """Consecutive answers after which a subject is probed in every other interval. Without this, an idle cluster
 sends two thirds more messages."""
@@ -77,8 +77,8 @@ class Edge:
         """The number of consecutive successful probes."""
         self.misses_allowed = INITIAL_MISSES_ALLOWED
         """The number of unanswered probes still to ignore because the subject is new."""
-        self.deferred = False
-        """Whether the next probe was already deferred, and must not be deferred again."""
+        self.deferred: float = 0
+        """By how many intervals the next probe was deferred; infinite when it is urgent."""
         self.acked = False
         """The subject has acknowledged this probe."""
         self.passed = False
@@ -147,8 +147,10 @@ class Monitor:
     - Members that are given the same instant as ``tick_origin`` probe at the same ticks, in groups of
       bounded size, so that a subject answers several observers in one wake-up. The origin only shifts the
       ticks: with any value, or none, the intervals and timeouts are the same.
-    - While the view is ``changing``, such a probe waits for one interval, once. Where many processes share a
-      machine, this leaves the processor to those that have to agree.
+    - While the view is ``changing``, such a probe waits for one interval, once. It waits up to
+      ``MAX_SKIPPED_PROBES`` intervals during the phases that normally take a fraction of one: after a refused
+      connection, and while ``collecting``. Where many processes share a machine, this leaves the processor to
+      those that have to agree.
     - A probe that is not answered within half of the timeout is sent once more, so that one lost message does
       not count as a failure. With ``checks`` the application checks the subject's health for each probe as
       well, and the probe succeeds only when both succeed in time.
@@ -184,6 +186,8 @@ class Monitor:
         """This member's place among the possible phases, from 0 to 1."""
         self._phase = self._share * settings.probe_interval
         self._restart_grace_until = -inf
+        self._change_expected_until = -inf
+        """A healthy subject has refused a connection, so its removal is likely to begin by then."""
         self._seats: list[Endpoint] = []
         """The voters outside the view. One that returns starts with a new history, like any joiner."""
         self.edges: dict[Endpoint, Edge] = {}
@@ -247,13 +251,20 @@ class Monitor:
         """A step for each edge that is faulty now."""
         return [Faulty(edge) for edge in self.edges.values() if edge.faulty]
 
-    def wake(self, now: float, *, changing: bool = False) -> Sequence[Step]:
-        """Advance every edge that is due. ``changing`` is true while a view change is in progress."""
+    def wake(self, now: float, *, changing: bool = False, collecting: bool = False) -> Sequence[Step]:
+        """Advance every edge that is due.
+
+        ``changing`` is true while a view change is in progress, and ``collecting`` during its convergecast.
+        """
         self._discard_if_stalled(now)
+        if collecting or now < self._change_expected_until:
+            deferrals = MAX_SKIPPED_PROBES
+        else:
+            deferrals = 1 if changing else 0
         while self._heap and self._heap[0][0] <= now:
             at, _, edge = heappop(self._heap)
             if edge.at == at and self.edges.get(edge.subject.endpoint) is edge:
-                self._advance(edge, changing, now)
+                self._advance(edge, deferrals, now)
         return self._take_steps()
 
     def answered(self, endpoint: Endpoint, node_id: NodeId, sequence: int, now: float) -> Sequence[Step]:
@@ -293,6 +304,8 @@ class Monitor:
         edge = self.edges.get(endpoint)
         if edge is None:
             return NOTHING
+        if edge.streak:
+            self._change_expected_until = now + self._settings.probe_interval
         if edge.phase != IDLE:
             self._fail(edge, AlertReason.REFUSED, now)
         elif not edge.faulty:
@@ -304,7 +317,7 @@ class Monitor:
         self._discard_if_stalled(now)
         edge = self.edges.get(endpoint)
         if edge is not None and edge.phase == IDLE:
-            edge.deferred = True
+            edge.deferred = inf
             at = max(now, edge.sent_at + self._settings.probe_retry)
             if at < edge.at:
                 self._idle_until(edge, at)
@@ -321,11 +334,11 @@ class Monitor:
         steps, self._steps = self._steps, []
         return steps
 
-    def _advance(self, edge: Edge, changing: bool, now: float) -> None:
+    def _advance(self, edge: Edge, deferrals: int, now: float) -> None:
         """Take an edge's next step: start a probe, resend it, or count it as failed."""
         if edge.phase == IDLE:
-            if edge.streak >= STABLE_AFTER and not edge.deferred and changing:
-                edge.deferred = True
+            if edge.streak >= STABLE_AFTER and edge.deferred < deferrals:
+                edge.deferred += 1
                 self._schedule(edge, edge.at + self._settings.probe_interval)
             else:
                 self._start_probe(edge, now)
@@ -343,7 +356,7 @@ class Monitor:
         self._sequence += 1
         edge.sequence = self._sequence
         edge.sent_at = now
-        edge.deferred = edge.acked = False
+        edge.deferred, edge.acked = 0, False
         edge.passed = not self._checks
         edge.phase = PROBED
         self._schedule(edge, now + self._answer_timeout(now))
@@ -426,6 +439,7 @@ class Monitor:
             return
         self._stats["stalls"] += 1
         for edge in self.edges.values():
-            edge.phase = IDLE
+            if edge.phase != IDLE:
+                edge.phase, edge.deferred = IDLE, inf
             edge.at = self._next_tick(now)
         self._rebuild_heap()

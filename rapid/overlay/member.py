@@ -36,7 +36,10 @@ class Endpoint(NamedTuple):
         """
         if "://" in text:
             raise EndpointError(f"invalid address {text!r}: expected HOST:PORT, not a URL")
-        if re.search(r":\d+\s*[\s,;]\s*\S", text):
+        # the first test spares most processes the compilation of the pattern
+        if any(letter in ",;" or letter.isspace() for letter in text) and re.search(
+            r":\d+\s*[\s,;]\s*\S", text
+        ):
             raise EndpointError(f"invalid address {text!r}: expected one HOST:PORT, not a list")
         host, colon, port = text.strip().rpartition(":")
         bracketed = host.startswith("[") and host.endswith("]")
@@ -103,6 +106,8 @@ VALUES_LEVEL = 3
 """The first level with agreed values."""
 SPONSOR_LEVEL = 3
 """The first level at which joiners probe each other, and members without a vote forward decisions."""
+CONVERGECAST_LEVEL = 3
+"""The first level at which large clusters collect alerts and votes along a tree."""
 RECOVERY_LEVEL = 3
 """The first level with seats, and with leases through members that do not vote."""
 LEVEL_KEY = "rapid.level"

@@ -450,6 +450,7 @@ def _pack_gossip(message: GossipBatch) -> pb.GossipBatch:
         votes=map(values.vote, message.votes),
         complete=message.complete,
         writes=value_parts.pack(message.writes),
+        collected=message.collected,
     )
 
 
@@ -474,6 +475,7 @@ def read_gossip(
         tuple(map(values.read_vote, raw.votes)),
         raw.complete,
         writes,
+        raw.collected,
     )
 
 

@@ -280,7 +280,7 @@ def _gossip_pieces(message: GossipBatch, runs: _Runs) -> list[_Piece]:
 
 
 def _gossip_piece(message: GossipBatch, field: str, pack: Callable[[Any], Any], run: list[Any]) -> pb.Message:
-    fields: dict[str, Any] = {field: map(pack, run)}
+    fields: dict[str, Any] = {field: map(pack, run), "collected": message.collected}
     return pb.Message(
         gossip_batch=pb.GossipBatch(cluster_id=message.cluster_id, version=message.version, **fields)
     )
@@ -290,7 +290,10 @@ def _last_gossip_piece(message: GossipBatch) -> pb.Message:
     """Make the last piece, which marks the gossip batch as complete."""
     return pb.Message(
         gossip_batch=pb.GossipBatch(
-            cluster_id=message.cluster_id, version=message.version, complete=message.complete
+            cluster_id=message.cluster_id,
+            version=message.version,
+            complete=message.complete,
+            collected=message.collected,
         )
     )
 

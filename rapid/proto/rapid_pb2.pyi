@@ -458,7 +458,7 @@ class Lease(_message.Message):
     def __init__(self, cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., number: _Optional[int] = ..., age: _Optional[float] = ..., settled: _Optional[bool] = ..., installed: _Optional[bool] = ...) -> None: ...
 
 class GossipBatch(_message.Message):
-    __slots__ = ("cluster_id", "version", "alerts", "proposals", "prepares", "promises", "accepts", "votes", "complete", "writes")
+    __slots__ = ("cluster_id", "version", "alerts", "proposals", "prepares", "promises", "accepts", "votes", "complete", "writes", "collected")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     ALERTS_FIELD_NUMBER: _ClassVar[int]
@@ -469,6 +469,7 @@ class GossipBatch(_message.Message):
     VOTES_FIELD_NUMBER: _ClassVar[int]
     COMPLETE_FIELD_NUMBER: _ClassVar[int]
     WRITES_FIELD_NUMBER: _ClassVar[int]
+    COLLECTED_FIELD_NUMBER: _ClassVar[int]
     cluster_id: bytes
     version: int
     alerts: _containers.RepeatedCompositeFieldContainer[Alert]
@@ -479,7 +480,8 @@ class GossipBatch(_message.Message):
     votes: _containers.RepeatedCompositeFieldContainer[Vote]
     complete: bool
     writes: _containers.RepeatedCompositeFieldContainer[ValuePart]
-    def __init__(self, cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., alerts: _Optional[_Iterable[_Union[Alert, _Mapping]]] = ..., proposals: _Optional[_Iterable[_Union[Cut, _Mapping]]] = ..., prepares: _Optional[_Iterable[_Union[Prepare, _Mapping]]] = ..., promises: _Optional[_Iterable[_Union[Promise, _Mapping]]] = ..., accepts: _Optional[_Iterable[_Union[Accept, _Mapping]]] = ..., votes: _Optional[_Iterable[_Union[Vote, _Mapping]]] = ..., complete: _Optional[bool] = ..., writes: _Optional[_Iterable[_Union[ValuePart, _Mapping]]] = ...) -> None: ...
+    collected: bool
+    def __init__(self, cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., alerts: _Optional[_Iterable[_Union[Alert, _Mapping]]] = ..., proposals: _Optional[_Iterable[_Union[Cut, _Mapping]]] = ..., prepares: _Optional[_Iterable[_Union[Prepare, _Mapping]]] = ..., promises: _Optional[_Iterable[_Union[Promise, _Mapping]]] = ..., accepts: _Optional[_Iterable[_Union[Accept, _Mapping]]] = ..., votes: _Optional[_Iterable[_Union[Vote, _Mapping]]] = ..., complete: _Optional[bool] = ..., writes: _Optional[_Iterable[_Union[ValuePart, _Mapping]]] = ..., collected: _Optional[bool] = ...) -> None: ...
 
 class Decided(_message.Message):
     __slots__ = ("cluster_id", "version", "digest", "cut")

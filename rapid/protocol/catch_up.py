@@ -164,8 +164,9 @@ class CatchUp:
     def compare(self, peer: Endpoint, digest: int, epoch: Epoch) -> None:
         """Exchange all entries with a peer whose digest differs twice in a row, while neither has changed."""
         mine = epoch.gossip.digest
-        # members without a vote do not receive the gossip of others
-        if digest == mine or not (epoch.votes and epoch.configuration.votes(peer)):
+        # members without a vote do not receive the gossip of others, nor do any before it is flooded
+        floods = epoch.gossip.divert is None and epoch.votes and epoch.configuration.votes(peer)
+        if digest == mine or not floods:
             self._unequal.pop(peer, None)
         elif self._unequal.get(peer) != (mine, digest):  # entries may be on their way
             self._unequal[peer] = (mine, digest)

@@ -187,7 +187,7 @@ class Membership:
             for contents in (None, cut)
         )
         if self.epoch.votes:
-            informed = gossip.informed(cut)
+            informed = self.epoch.informed(cut)
             for neighbour in audience.announced(gossip.neighbours, self._context.me):
                 self._context.outbox.send(neighbour, short if neighbour in informed else whole)
         for endpoint in audience.notified(mine, cut, self._context.me):
@@ -228,7 +228,7 @@ class Membership:
         context = self._context
         if self.update is not None or self.seat is not None:
             return
-        if context.wanted == context.member:
+        if context.wanted is not None and context.wanted == context.member:
             context.wanted = None
         if context.wanted is not None or (context.lease.used and self.leasing.needs_new_view):
             self.update = UpdateProcedure(context, context.wanted or context.member, now)

@@ -234,7 +234,10 @@ class UpdateRequest:
 
 @dataclass(slots=True)
 class GossipBatch:
-    """Entries of one epoch. ``complete``: the sender has no others, and asks for those that it lacks."""
+    """Entries of one epoch. ``complete``: the sender has no others, and asks for those that it lacks.
+
+    ``collected``: the entries travel along the tree of a convergecast, and are not flooded yet.
+    """
 
     sender: Endpoint
     cluster_id: ClusterId
@@ -247,6 +250,7 @@ class GossipBatch:
     votes: tuple[Vote, ...] = ()
     complete: bool = False
     writes: tuple[Value, ...] = ()
+    collected: bool = False
 
 
 @dataclass(slots=True)

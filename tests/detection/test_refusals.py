@@ -153,3 +153,27 @@ def test_a_refusal_brings_no_probe_of_other_subjects_forward() -> None:
     bench.subjects[bench.one].refuses_from = bench.now
     bench.follow(bench.monitor.refused(bench.one, bench.now))
     assert {other: bench.edge(other).at for other in others} == due
+
+
+@pytest.mark.parametrize(("phase", "most"), [({}, 0), ({"changing": True}, 1), ({"collecting": True}, 3)])
+def test_probes_of_stable_subjects_wait_for_a_bounded_time_during_a_change(phase, most):
+    bench = Bench()
+    bench.run(20.5)
+    edge = bench.edge(bench.one)
+    due = edge.at
+    while edge.sent_at < due:
+        bench.monitor.wake(bench.monitor.due, **phase)
+    assert edge.sent_at == pytest.approx(due + most)
+
+
+@pytest.mark.parametrize(("before", "delay"), [(0.9, 1), (1.1, 0)])
+def test_a_refusal_by_a_healthy_subject_defers_the_other_probes_of_the_next_interval(before, delay):
+    bench = Bench()
+    bench.run(20.0)
+    edge = bench.edge(bench.other)
+    bench.run(edge.at + 0.1 - bench.now)
+    due = edge.at
+    bench.run(due - before - bench.now)
+    bench.monitor.refused(bench.one, bench.now)
+    bench.run(before + 1.5)
+    assert edge.sent_at == pytest.approx(due + delay)

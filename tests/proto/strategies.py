@@ -182,7 +182,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             LeaseGrant, me, cluster_ids, versions, _words, st.booleans(), st.booleans(), seconds, _words
         ),
         Lease: st.builds(Lease, me, cluster_ids, versions, _words, seconds, st.booleans()),
-        GossipBatch: st.builds(GossipBatch, me, cluster_ids, versions, *facts),
+        GossipBatch: st.builds(GossipBatch, me, cluster_ids, versions, *facts, collected=st.booleans()),
         Decided: st.builds(Decided, me, cluster_ids, versions, digests, st.none() | cuts),
         ConfigurationRequest: st.builds(
             ConfigurationRequest, me, cluster_ids, st.none() | versions, node_ids

@@ -62,7 +62,10 @@ def together(parts: list[Message]) -> GossipBatch:
     }
     facts = [part for part in parts if isinstance(part, GossipBatch)]
     assert all(not part.complete for part in facts[:-1]), "only the last batch is the end of it"
-    return GossipBatch(ME, facts[0].cluster_id, facts[0].version, **fields, complete=facts[-1].complete)
+    (collected,) = {part.collected for part in facts}
+    return GossipBatch(
+        ME, facts[0].cluster_id, facts[0].version, **fields, complete=facts[-1].complete, collected=collected
+    )
 
 
 @given(st.one_of(*KINDS.values()), st.integers(100, 2000))

@@ -228,7 +228,7 @@ def test_the_removal_of_a_silent_member_takes_two_to_six_seconds() -> None:
     assert 2.0 < net.now - began < 6.0
 
 
-def test_stable_subjects_are_probed_an_interval_later_during_a_view_change() -> None:
+def test_stable_subjects_are_probed_later_during_a_view_change() -> None:
     net = ScriptedNetwork()
     gone, *rest = net.form(30)
     probed: dict[tuple[Endpoint, Endpoint], list[float]] = {}
@@ -246,7 +246,7 @@ def test_stable_subjects_are_probed_an_interval_later_during_a_view_change() -> 
     net.run(6.0)
     assert agree(rest, 30), "no vote gets through"
     for times in probed.values():
-        assert 3 in {round(after - before) for before, after in pairwise(times)}
+        assert 3 <= max(round(after - before) for before, after in pairwise(times)) <= 5
 
 
 def test_one_bad_link_causes_no_view_change() -> None:

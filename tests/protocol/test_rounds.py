@@ -20,6 +20,8 @@ def test_coordinators_begin_one_after_another(size: int) -> None:
     nodes = {node.member.endpoint: node for node in net.form(size)}
     settings = net.settings
     in_turn = [epoch_of(nodes[endpoint]) for endpoint in view(next(iter(nodes.values()))).endpoints]
+    for mine in in_turn:
+        mine.gossip.flood(0.0)  # until then every round waits for the convergecast as well
     turns = [
         (mine.agreement._next_round_delay(0.0) - settings.fast_round_timeout) / settings.coordinator_stagger
         for mine in in_turn

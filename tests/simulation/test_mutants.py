@@ -23,11 +23,13 @@ from rapid.simulation.scenarios import coordinator_crash, expect_no_change, rack
 from tests.protocol import test_agreement as agreement
 from tests.protocol import test_regressions as regressions
 from tests.protocol import test_voters
+from tests.protocol.admission import test_bulk_join as crowds
+from tests.protocol.epoch import test_convergecast as trees
 from tests.protocol.harness import Net, at, view
 from tests.protocol.join import test_join_attempt
 from tests.protocol.recovery import test_force_new_cluster
 
-from . import mutants, voting_mutants
+from . import mutants, tree_mutants, voting_mutants
 from .mutants import Mutant
 
 FOLLOWS_A_SEED = 2 * SETTLING_TIME * Settings.lan().seed_probe_interval
@@ -300,6 +302,26 @@ DIRECTED: list[tuple[Mutant, HealthCheckRequest, str]] = [
         "stability",
     ),
     (mutants.admission_to_a_replaced_cluster_counts, replaced_seed, "another process"),
+    (
+        tree_mutants.wards_count_as_reached,
+        partial(crowds.test_a_joiner_that_fails_its_health_check_is_not_admitted, 9),
+        "60",
+    ),
+    (
+        tree_mutants.broken_chains_are_not_repaired,
+        crowds.test_the_wards_of_a_silent_sponsor_join_in_the_same_view,
+        "59",
+    ),
+    (
+        tree_mutants.collection_never_times_out,
+        trees.test_a_member_leaves_although_the_root_is_silent,
+        "the leaver stays",
+    ),
+    (
+        tree_mutants.failed_root_is_kept,
+        partial(trees.test_the_tree_goes_around_a_crashed_root_and_crashed_parents, 0),
+        "liveness",
+    ),
 ]
 WORLDS: list[tuple[Mutant, str, int]] = [
     (mutants.late_fast_vote, "I4.* votes at .* though it promised", 12),

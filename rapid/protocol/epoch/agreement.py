@@ -14,7 +14,7 @@ from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
-from rapid.protocol.epoch.gossip import Gossip
+from rapid.protocol.epoch.gossip import PATIENCE, Gossip
 from rapid.protocol.messages import GossipBatch
 
 RANKS = 64
@@ -216,6 +216,8 @@ class Agreement:
         timeout, stagger = settings.fast_round_timeout, settings.coordinator_stagger
         if self._rounds == 0 and self._is_routine_write():
             timeout = stagger = 2 * settings.gossip_interval
+        if self._gossip.divert is not None:  # missing votes are flooded first
+            timeout += PATIENCE * settings.fast_round_timeout + self._gossip.lag_delay(now)
         wait = later * stagger + int(later) * LAG_FACTOR * self._lag.at(now)
         return growth * (timeout + wait)
 

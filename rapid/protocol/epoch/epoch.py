@@ -15,12 +15,13 @@ from rapid.overlay import memory_size
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.overlay.member import CONVERGECAST_LEVEL, Endpoint, Member, NodeId
 from rapid.overlay.steps import AT_ONCE, PAUSE
 from rapid.protocol.context import Context
 from rapid.protocol.epoch import audience
 from rapid.protocol.epoch.agreement import Agreement
 from rapid.protocol.epoch.alert_batch import AlertBatch
+from rapid.protocol.epoch.convergecast import Convergecast
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.epoch.own_reports import OwnReports
 from rapid.protocol.epoch.quorum_check import QuorumCheck
@@ -88,6 +89,9 @@ class Epoch:
         )
         max_failures = configuration.voter_count - classic_quorum(configuration.voter_count)
         self.detector: CutDetector = CutDetector(configuration, settings.h, settings.l, max_failures)
+        self._convergecast: Convergecast | None = None
+        if configuration.all_vote and not self._small and configuration.level >= CONVERGECAST_LEVEL:
+            self._convergecast = Convergecast(context, configuration, self.detector, self.gossip)
         self.agreement: Agreement = Agreement(
             context, configuration, self.detector, self.gossip, max_failures
         )
@@ -130,6 +134,8 @@ class Epoch:
             due = reinforcement
         if self._survey is not None and self._survey.due < due:
             due = self._survey.due
+        if self._convergecast is not None and self._convergecast.due < due:
+            due = self._convergecast.due
         if self._propose_at < due:
             due = self._propose_at
         if self._step_at < due:
@@ -142,6 +148,11 @@ class Epoch:
     def decided(self) -> Cut | None:
         """The agreed cut, once it is decided and its contents are known."""
         return self.agreement.decided
+
+    @property
+    def collecting(self) -> bool:
+        """Whether entries are on their way along the tree; see :class:`Convergecast`."""
+        return self._convergecast is not None and self._convergecast.due < inf
 
     @property
     def quorum_lost(self) -> bool:
@@ -176,6 +187,13 @@ class Epoch:
         missing = sorted(voter for voter in silent.union(self.detector.failing) if mine.votes(voter))
         needed = max(1, len(missing) - mine.voter_count + classic_quorum(mine.voter_count))
         return VotersMissing(tuple(missing[:NAMED_VOTERS]), needed) if missing else None
+
+    def informed(self, cut: Cut) -> set[Endpoint]:
+        """Return the neighbours that hold this cut's contents, because they sent it or were sent it."""
+        informed = self.gossip.informed(cut)
+        if self._convergecast is not None and next(iter(self.agreement.proposals), None) == cut.digest:
+            informed |= self._convergecast.informed
+        return informed
 
     def on_leased(self, now: float) -> None:
         """Record that a majority has granted this member a lease, perhaps through another member."""
@@ -246,6 +264,8 @@ class Epoch:
     def receive(self, batch: GossipBatch, now: float) -> None:
         """Merge a peer's gossip about this epoch."""
         source, count = batch.sender, self.gossip.count
+        if self._convergecast is not None and not batch.collected:
+            self._convergecast.end(now)
         if not self.awaits_majority:  # gossip may have waited for this address since before the restart
             self._quorum_check.heard(source, now)
         if self._survey is not None and self._survey.due < inf and self._survey.heard(source, now):
@@ -253,6 +273,11 @@ class Epoch:
         for alert in batch.alerts:
             if not self.detector.knows(alert):
                 self._add_alert(alert, source, now)
+        if self._convergecast is not None and batch.collected:
+            if batch.proposals or self.agreement.proposals:
+                self._propose_at = inf
+            elif self.gossip.count != count:
+                self._propose_at = self._convergecast.hold_proposal(now)
         for write in batch.writes:
             self._add_write(write, source, now)
         if self.agreement.receive(batch, now):
@@ -315,6 +340,8 @@ class Epoch:
             if self._survey is not None:
                 self._advance_survey(self._survey, now)
         if not self._backlog:  # the other voters would propose a part of it
+            if self._convergecast is not None:
+                self._convergecast.wake(now)
             self.gossip.wake(now)
         return joiners
 

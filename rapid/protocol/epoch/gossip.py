@@ -11,7 +11,7 @@ import xxhash
 from rapid.consensus.instance import Statement
 from rapid.consensus.statements import Accept, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import Alert, AlertReason, Status
-from rapid.detection.subject_reports import DOWN, UP, UPDATED, WITHDRAWN, process_of
+from rapid.detection.subject_reports import DOWN, UPDATED, WITHDRAWN, process_of
 from rapid.detection.timer_lag import TimerLag
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.cut import Cut, CutDigest
@@ -19,8 +19,6 @@ from rapid.overlay.member import ClusterId, Endpoint, NodeId
 from rapid.protocol.messages import GossipBatch
 
 GossipEntry = Alert | Cut | Value | Statement
-MAX_BACKOFF_INTERVALS = 10
-"""The longest pause between two batches about joiners, in intervals. It avoids many small batches."""
 QUICK_BATCHES = 3
 """The number of initial batches of an epoch that are sent without a pause, unless they report failures. A
 single join, departure or update needs no more."""
@@ -33,12 +31,13 @@ FAILURE_BATCH_DELAY = 2
 """A failure report waits this many intervals for others, because several observers report each failure."""
 FAILURE_MIN_GAP = 4
 """The shortest pause between two batches with failure reports, in intervals."""
-LAG_FACTOR = dict.fromkeys(Status, 8) | {UP: 20}
-"""The pause before a batch of alerts as a multiple of the timer lag, by status. It spares a busy machine."""
-VOTE_LAG_FACTOR = 4
-"""The same multiple for other entries. It is lower because members wait for each other's votes."""
+LAG_FACTOR = 8
+"""The pause before a batch of alerts as a multiple of the timer lag. It spares a busy machine. Other entries
+wait half as long, because members wait for each other's votes."""
 MAX_LAG_DELAY = 2.0
 """The longest wait because of lag, in seconds."""
+PATIENCE = 2
+"""How long entries may be diverted before and after a proposal, as a multiple of ``fast_round_timeout``."""
 COMPACTION = 64
 """The number of forgotten ranks and superseded alerts that triggers a compaction of the log."""
 
@@ -48,9 +47,8 @@ class Gossip:
 
     In the first batches, the entries of this member leave at once, and those of others after a moment. Later
     batches leave ``interval`` seconds after the one before at the earliest, so that entries which arrive in
-    between travel together. Failure reports wait for the reports of other observers.
-    While batches with joiners follow each other, each waits longer, up to ``MAX_BACKOFF_INTERVALS``
-    intervals. A member that lags waits longer in any case.
+    between travel together. Failure reports wait for the reports of other observers. A member that lags
+    waits longer in any case.
 
     The first ``fanout`` neighbours receive the batches, by default all. ``due`` is the next time to
     :meth:`wake`. ``digest`` has 64 bits, which are equal at two members that know the same entries, in
@@ -80,7 +78,6 @@ class Gossip:
         self._send = send
         self._log: list[tuple[GossipEntry, Endpoint | None]] = []
         self._cursors = dict.fromkeys(self._targets, 0)
-        self._pause = interval
         self._lag = lag
         self._last = -inf
         self._batches = 0
@@ -96,6 +93,8 @@ class Gossip:
         self.count: int = 0
         """The number of entries ever appended."""
         self.due: float = inf
+        self.divert: Callable[[GossipEntry, Endpoint | None, float], None] | None = None
+        """If set, it receives the new entries, and the neighbours do not until :meth:`flood`."""
 
     def append(self, entry: GossipEntry, source: Endpoint | None, now: float) -> None:
         """Add a new entry. ``source`` is the peer that sent it, or None for an entry of this member."""
@@ -112,7 +111,9 @@ class Gossip:
         self._log.append((entry, source))
         self.count += 1
         self._full_state.clear()
-        if self.neighbours and self.due > now:
+        if self.divert is not None:
+            self.divert(entry, source, now)
+        elif self.neighbours and self.due > now:
             down = isinstance(entry, Alert) and entry.status is DOWN
             if source is not None and self._mesh:
                 intervals: float = MESH_DELAY
@@ -125,6 +126,26 @@ class Gossip:
                 soonest = max(soonest, self._last + self._pause_before(entry, now))
             self.due = min(self.due, soonest)
 
+    def flood(self, now: float) -> None:
+        """Stop diverting entries, and send the neighbours all of them."""
+        self.divert = None
+        self.due = now
+
+    @property
+    def alerts(self) -> list[Alert]:
+        return [entry for entry, _ in self._log if isinstance(entry, Alert)]
+
+    def send_collected(self, entries: Sequence[GossipEntry], targets: Sequence[Endpoint]) -> None:
+        """Send diverted entries in one batch."""
+        if (batch := self._batch([(entry, None) for entry in entries])) is not None:
+            batch.collected = True
+            for target in targets:
+                self._send(target, batch)
+
+    def lag_delay(self, now: float) -> float:
+        """Return how long a busy member delays its alerts, in seconds."""
+        return min(LAG_FACTOR * self._lag.at(now), MAX_LAG_DELAY)
+
     def avoid(self, neighbour: Endpoint) -> None:
         """Replace a neighbour that does not answer by the next one, which receives the whole log."""
         self._avoided.add(neighbour)
@@ -135,7 +156,8 @@ class Gossip:
         if neighbour in self._avoided:
             self._avoided.discard(neighbour)
             self._choose_neighbours()
-            if neighbour in self.neighbours and self._cursors[neighbour] < len(self._log):
+            lags = neighbour in self.neighbours and self._cursors[neighbour] < len(self._log)
+            if lags and self.divert is None:
                 self.due = min(self.due, max(now, self._last + self._interval))
 
     def forget(self, rank: Rank) -> None:
@@ -146,12 +168,10 @@ class Gossip:
         self._count_obsolete()
 
     def wake(self, now: float) -> None:
-        """Send each neighbour the entries that it lacks, and back off while batches are frequent."""
+        """Send each neighbour the entries that it lacks."""
         if now < self.due:
             return
         self.due = inf
-        busy = now - self._last <= 2 * max(self._pause, LAG_FACTOR[UP] * self._lag.at(now))
-        self._pause = min(4 * self._pause, MAX_BACKOFF_INTERVALS * self._interval) if busy else self._interval
         self._last = now
         self._batches += 1
         end = len(self._log)
@@ -225,15 +245,9 @@ class Gossip:
 
     def _pause_before(self, entry: GossipEntry, now: float) -> float:
         """Return the least time between the last batch and one with this entry, in seconds."""
-        if isinstance(entry, Alert):
-            factor = LAG_FACTOR[entry.status]
-            least = self._pause if entry.status is UP else self._interval
-            if entry.status is DOWN:
-                least *= FAILURE_MIN_GAP
-        else:
-            factor, least = VOTE_LAG_FACTOR, self._interval
-        lag = self._lag.at(now)
-        return max(least, min(factor * lag, MAX_LAG_DELAY)) if lag else least
+        if not isinstance(entry, Alert):
+            return max(self._interval, self.lag_delay(now) / 2)
+        return max(self._interval * (FAILURE_MIN_GAP if entry.status is DOWN else 1), self.lag_delay(now))
 
     def full_state(self, complete: bool) -> GossipBatch:
         """Return a batch with all entries, to synchronise with a peer.

@@ -256,7 +256,8 @@ def wake(parts: Parts, state: Membership, now: float) -> None:
     elif move is not None and now >= move.due and move.wake(state.configuration, now):
         complete_move(parts, state, now)
         return
-    state.follow(parts.monitor.wake(now, changing=state.epoch.detector.changing), now)
+    epoch = state.epoch
+    state.follow(parts.monitor.wake(now, changing=epoch.detector.changing, collecting=epoch.collecting), now)
     if now >= state.epoch.review_due:
         state.epoch.review(parts.monitor.healthy_since, now)
     state.wake(now)

@@ -29,6 +29,7 @@ PATHS = (
     "implicit_alerts",
     "reinforcements",
     "gossip_exchanges",
+    "gossip_floods",
     "random_syncs",
     "catch_up_requests",
     "cuts_caught_up",

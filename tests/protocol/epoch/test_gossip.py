@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from itertools import pairwise, permutations
+from itertools import permutations
 from math import inf
 from random import Random
 
@@ -370,65 +370,12 @@ def test_after_the_first_batches_all_entries_wait_for_the_interval() -> None:
     assert log.gossip.due == pytest.approx(0.05)
 
 
-def test_batches_about_joiners_become_rarer_while_joins_continue() -> None:
-    log = Log(at(1)).after_quick_batches()
-    log.sent.clear()
-    times: list[float] = []
-    step = 0.01
-    for number in range(200):
-        now = number * step
-        subject = Member(at(100 + number), NodeId(bytes(16)))
-        log.gossip.append(Alert(at(1 + number % 3 + 1), subject, Status.UP, 1), None, now)
-        before = len(log.sent)
-        log.gossip.wake(now)
-        if len(log.sent) > before:
-            times.append(now)
-    pauses = [later - earlier for earlier, later in pairwise(times)]
-    assert all(pause == pytest.approx(0.5) for pause in pauses[1:])
-
-
-@pytest.mark.parametrize(("after", "pause"), [(0.125, 4), (0.13, 1), (0.18, 1)])
-def test_joins_continue_as_long_as_one_comes_within_two_pauses(after: float, pause: int) -> None:
-    log = Log(at(1), interval=0.0625).after_quick_batches()
-    for now in (8.0, 8.0 + after):
-        log.gossip.append(Alert(at(2), JOINER, Status.UP, 1), None, now)
-        log.gossip.wake(now)
-    assert len(log.sent) == 2
-    log.gossip.append(Alert(at(2), JOINER, Status.UP, 2), None, 8.0 + after)
-    assert log.gossip.due == 8.0 + after + pause * 0.0625
-
-
 def test_a_member_that_lags_still_sends() -> None:
     log = Log(at(1))
     log.lag.called(0.0, 0.04)
     log.gossip.append(Vote(FAST, DIGEST, 1), None, 0.04)
     log.gossip.wake(0.04)
     assert len(log.sent) == 1
-
-
-@pytest.mark.parametrize(
-    ("fact", "due"),
-    [
-        (Alert(at(2), VICTIM, Status.LEAVING, 1), 0.3),
-        (Vote(FAST, DIGEST, 1), 0.3),
-        (Alert(at(2), VICTIM, Status.DOWN, 1), 0.45),
-    ],
-    ids=["leaving", "vote", "down"],
-)
-def test_other_entries_do_not_wait_for_those_about_joiners(fact: GossipEntry, due: float) -> None:
-    log = Log(at(1))
-    for now in (0.0, 0.05, 0.25):
-        subject = Member(at(100 + int(100 * now)), NodeId(bytes(16)))
-        log.gossip.append(Alert(at(2), subject, Status.UP, 1), None, now)
-        log.gossip.wake(now)
-    assert len(log.sent) == 3
-    log.gossip.append(Alert(at(2), Member(at(200), NodeId(bytes(16))), Status.UP, 1), None, 0.26)
-    assert log.gossip.due == pytest.approx(0.75)
-    log.gossip.append(fact, None, 0.27)
-    assert log.gossip.due == pytest.approx(due)
-    log.gossip.wake(log.gossip.due)
-    _, sent = log.sent[-1]
-    assert sent.alerts[0].subject.endpoint == at(200), "they travel together"
 
 
 def test_the_first_report_of_a_failure_waits_for_no_earlier_batch() -> None:
@@ -450,7 +397,7 @@ def test_a_report_of_a_failure_waits_for_further_ones() -> None:
 @pytest.mark.parametrize(
     ("fact", "times"),
     [
-        (Alert(at(1), JOINER, Status.UP, 1), 20),
+        (Alert(at(1), JOINER, Status.UP, 1), 8),
         (Alert(at(2), VICTIM, Status.DOWN, 1), 8),
         (Vote(FAST, DIGEST, 2), 4),
     ],

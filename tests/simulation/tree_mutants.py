@@ -1,0 +1,26 @@
+"""Planted bugs in the trees of sponsors and of the convergecast; see mutants.py."""
+
+from __future__ import annotations
+
+from math import inf
+
+from rapid.protocol.admission.cohort import Cohort
+from rapid.protocol.admission.sponsor import Sponsor
+from rapid.protocol.epoch import convergecast
+
+
+def wards_count_as_reached(plant):
+    """A sponsor reports its wards without probing them."""
+    plant.setattr(Sponsor, "_probe", lambda sponsor, ward, now: sponsor._confirm(ward, None, now))
+
+
+def broken_chains_are_not_repaired(plant):
+    plant.setattr(Cohort, "stranded", lambda cohort: [])
+
+
+def collection_never_times_out(plant):
+    plant.setattr(convergecast.Convergecast, "_deadline", lambda collection, now: inf)
+
+
+def failed_root_is_kept(plant):
+    plant.setattr(convergecast, "find_root", lambda configuration, reported: configuration.voters[0])
