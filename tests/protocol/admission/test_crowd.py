@@ -1,0 +1,46 @@
+"""A seed counts the joiners that wait for it."""
+
+from __future__ import annotations
+
+from rapid.overlay.cut import Cut
+from rapid.protocol.admission import crowd as crowds
+from rapid.protocol.admission.crowd import CROWD, Crowd
+
+from .joiners import joiner, request
+
+
+def waiting(crowd):
+    return [arrival.request.sender.port for arrival in crowd.arrivals()]
+
+
+def test_a_few_joiners_are_no_crowd():
+    crowd, sizes = Crowd(10.0), []
+    for number in range(CROWD + 2):
+        crowd.add(request(number), None, 0.0)
+        sizes.append(crowd.size)
+    assert sizes == [0] * CROWD + [CROWD + 1, CROWD + 2]
+
+
+def test_a_repeated_request_is_not_new_but_a_new_process_is():
+    crowd = Crowd(10.0)
+    assert [crowd.add(request(1, life), "token", 2.0) for life in (0, 0, 1)] == [True, False, True]
+    assert crowd.arrivals() == [(request(1, 1), "token", 2.0)]
+
+
+def test_silent_and_admitted_joiners_are_forgotten():
+    crowd = Crowd(10.0)
+    for number, now in ((1, 0.0), (2, 1.0), (3, 2.0), (1, 3.0), (4, 11.0)):
+        crowd.add(request(number), None, now)
+    assert waiting(crowd) == [3, 1, 4]
+    crowd.remove_admitted(Cut.of(joined=[joiner(1), joiner(9)]))
+    assert waiting(crowd) == [3, 4]
+    crowd.clear()
+    assert waiting(crowd) == []
+
+
+def test_the_oldest_joiner_gives_way_at_the_limit(monkeypatch):
+    monkeypatch.setattr(crowds, "LIMIT", 2)
+    crowd = Crowd(10.0)
+    for number in range(3):
+        crowd.add(request(number), None, 0.0)
+    assert waiting(crowd) == [1, 2]
