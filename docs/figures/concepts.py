@@ -75,7 +75,7 @@ def observers() -> str:
 
 
 def tallies() -> str:
-    """What one member of 50 knows and passes on when two others die, until it proposes to remove both."""
+    """The reports among 50 members when two die, until they suffice to propose the removal of both."""
     moments, proposed, names = _one_waits()
     begin, end = moments[0].time - 0.1, proposed + 0.3
 
@@ -141,7 +141,7 @@ def _two_die(seed: int) -> tuple[list[Moment], float, list[Endpoint]]:
     proposed: list[float] = []
 
     def heard(endpoint: Endpoint, message: Message) -> None:
-        if endpoint != members[0] or not isinstance(message, GossipBatch) or proposed:
+        if not isinstance(message, GossipBatch) or proposed:
             return
         for alert in message.alerts:
             if detector.problem(alert) is None and detector.add(alert) is not None:

@@ -27,7 +27,8 @@ class Convergecast:
     same way. A member thus sends a few messages per change, where flooding takes several rounds.
 
     Anything else ends this phase, and the gossip floods all entries: a second proposal, a classic round, a
-    write, flooded gossip of a peer, or a timeout without a proposal or without a decision.
+    write, flooded gossip of a peer, the failure of most subjects, or a timeout without a proposal or without
+    a decision.
     """
 
     def __init__(
@@ -108,7 +109,8 @@ class Convergecast:
         """Schedule a new entry of the gossip."""
         if isinstance(entry, Cut) and self._proposed is None:
             self._proposal = entry, source
-            self._proposed = {one.endpoint for one in (*entry.removed, *entry.joined, *entry.updated)}
+            self._proposed = {removal.endpoint for removal in entry.removed}
+            self._proposed.update(member.endpoint for member in (*entry.joined, *entry.updated))
             self._sent = sum(map(self._is_needed, self._entries[: self._sent]))
             self._entries = list(filter(self._is_needed, self._entries))
             self._ends_at, self.due = self._deadline(now), now

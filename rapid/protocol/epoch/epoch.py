@@ -230,6 +230,7 @@ class Epoch:
             if 2 * own.rings_down > self._settings.k or not self.votes:
                 # the check's random sync also resends a non-voter's reports
                 self._quorum_check.doubt(now)
+                self._flood(now)  # the root is likely to be out of reach as well
         self.batch.add(alert, now)
 
     def admit(self, joiners: Sequence[Member], now: float) -> None:
@@ -264,8 +265,8 @@ class Epoch:
     def receive(self, batch: GossipBatch, now: float) -> None:
         """Merge a peer's gossip about this epoch."""
         source, count = batch.sender, self.gossip.count
-        if self._convergecast is not None and not batch.collected:
-            self._convergecast.end(now)
+        if not batch.collected:
+            self._flood(now)
         if not self.awaits_majority:  # gossip may have waited for this address since before the restart
             self._quorum_check.heard(source, now)
         if self._survey is not None and self._survey.due < inf and self._survey.heard(source, now):
@@ -346,6 +347,10 @@ class Epoch:
         return joiners
 
     # -- helpers
+
+    def _flood(self, now: float) -> None:
+        if self._convergecast is not None:
+            self._convergecast.end(now)
 
     def _step(self, now: float) -> None:
         """Pass some alerts of the backlog to the cut detector, and evaluate them after the last."""

@@ -232,6 +232,14 @@ def test_anything_unusual_ends_the_collection_at_once(entries):
     assert member.context.stats["gossip_floods"] == 1
 
 
+def test_a_member_that_is_cut_off_from_most_subjects_does_not_wait_for_the_root():
+    member = Proband()
+    for ring, subject in enumerate(VIEW.subjects(member.me)[:6]):
+        assert member.context.stats["gossip_floods"] == 0
+        member.epoch.alert(VIEW.member(subject), Status.DOWN, 1 << ring, 1.0)
+    assert {batch.collected for _, _, batch in member.run(1.3)} == {False}
+
+
 def proposed_at(root, arrivals):
     """Pass the root alerts at these times, and return when it first sends a proposal."""
     sent = []
