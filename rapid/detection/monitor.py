@@ -52,6 +52,7 @@ class Edge:
         "misses_allowed",
         "healthy_since",
         "failure_detector",
+        "late",
         "outcomes",
         "passed",
         "phase",
@@ -62,6 +63,7 @@ class Edge:
         "sequence",
         "streak",
         "subject",
+        "unanswered",
     )
 
     def __init__(self, subject: Member, rings: int, failure_detector: FailureDetector, at: float) -> None:
@@ -72,6 +74,10 @@ class Edge:
         self.phase = IDLE
         self.sent_at = -inf
         self.sequence = 0
+        self.unanswered: dict[int, float] = {}
+        """When the latest probes without an answer were sent, by their numbers."""
+        self.late = 0.0
+        """By how many seconds the last answer missed the time to resend its probe."""
         self.outcomes = 0
         self.streak = 0
         """The number of consecutive successful probes."""
@@ -156,6 +162,8 @@ class Monitor:
       well, and the probe succeeds only when both succeed in time.
     - A refused connection means that the process has ended. The edge is then probed every ``probe_retry``
       seconds until the failure detector decides.
+    - When most subjects answer late, the machine or the network is overloaded. That counts as lag, which
+      lengthens the timeouts and skips probes.
     - When this process was suspended itself, the outcomes of that time are discarded, and ``stats`` counts a
       stall.
     """
@@ -186,6 +194,8 @@ class Monitor:
         """This member's place among the possible phases, from 0 to 1."""
         self._phase = self._share * settings.probe_interval
         self._restart_grace_until = -inf
+        self._lateness = 0.0
+        """The median of how late the subjects answer, in seconds."""
         self._change_expected_until = -inf
         """A healthy subject has refused a connection, so its removal is likely to begin by then."""
         self._seats: list[Endpoint] = []
@@ -270,6 +280,7 @@ class Monitor:
     def answered(self, endpoint: Endpoint, node_id: NodeId, sequence: int, now: float) -> Sequence[Step]:
         """Handle a probe acknowledgement from the process ``node_id`` at this endpoint."""
         self._discard_if_stalled(now)
+        self._measure_delay(endpoint, sequence, now)
         edge = self._waiting_edge(endpoint, sequence)
         if edge is None:
             return NOTHING
@@ -322,6 +333,24 @@ class Monitor:
             if at < edge.at:
                 self._idle_until(edge, at)
 
+    def _measure_delay(self, endpoint: Endpoint, sequence: int, now: float) -> None:
+        """Count it as lag when most subjects answer late. Timers alone understate a machine's overload."""
+        edge = self.edges.get(endpoint)
+        if edge is None or (sent_at := edge.unanswered.pop(sequence, None)) is None:
+            return
+        timeout = self._settings.probe_timeout
+        self._set_lateness(edge, min(max(0.0, now - sent_at - timeout / 2), timeout))
+        self._lag.called(now - self._lateness, now)
+
+    def _set_lateness(self, edge: Edge, late: float) -> None:
+        edge.late = late
+        if late or self._lateness:
+            self._lateness = sorted(other.late for other in self.edges.values())[(len(self.edges) - 1) // 2]
+
+    def _lag_at(self, now: float) -> float:
+        """Return the lag. Unlike that of timers, the lateness of answers lasts until the next probe."""
+        return max(self._lag.at(now), self._lateness)
+
     def _waiting_edge(self, endpoint: Endpoint, sequence: int) -> Edge | None:
         """Return the edge that is waiting for the answer to this probe, if any."""
         edge = self.edges.get(endpoint)
@@ -355,7 +384,9 @@ class Monitor:
         # every probe of this process has its own number, so that answers cannot be mixed up
         self._sequence += 1
         edge.sequence = self._sequence
-        edge.sent_at = now
+        edge.sent_at = edge.unanswered[edge.sequence] = now
+        if len(edge.unanswered) > STABLE_AFTER:
+            del edge.unanswered[next(iter(edge.unanswered))]
         edge.deferred, edge.acked = 0, False
         edge.passed = not self._checks
         edge.phase = PROBED
@@ -378,7 +409,7 @@ class Monitor:
 
     def _skipped_probes(self, now: float) -> int:
         """Return the number of intervals to skip; on an overloaded machine, probes are most of the load."""
-        return min(int(self._lag.at(now) / LAG_PER_SKIPPED_PROBE), MAX_SKIPPED_PROBES)
+        return min(int(self._lag_at(now) / LAG_PER_SKIPPED_PROBE), MAX_SKIPPED_PROBES)
 
     def _fail(self, edge: Edge, reason: AlertReason, now: float) -> None:
         """Record a failed probe unless the subject is excused, schedule the next one, and report a faulty
@@ -386,6 +417,7 @@ class Monitor:
         settings = self._settings
         stable, edge.streak = edge.streak >= STABLE_AFTER, 0
         refused = reason is AlertReason.REFUSED
+        self._set_lateness(edge, 0.0)
         if edge.misses_allowed and now < self._restart_grace_until and may_resume(edge.subject):
             self._idle_until(edge, max(now, edge.sent_at + settings.probe_interval))
             return
@@ -406,7 +438,7 @@ class Monitor:
 
     def _answer_timeout(self, now: float) -> float:
         """Return the seconds to wait for an answer to each message of a probe."""
-        return self._settings.probe_timeout / 2 + LAG_FACTOR * self._lag.at(now)
+        return self._settings.probe_timeout / 2 + LAG_FACTOR * self._lag_at(now)
 
     def _align(self, size: int) -> None:
         """Take the phase of this member's group. The groups divide the period of stable subjects evenly."""
@@ -440,6 +472,6 @@ class Monitor:
         self._stats["stalls"] += 1
         for edge in self.edges.values():
             if edge.phase != IDLE:
-                edge.phase, edge.deferred = IDLE, inf
-            edge.at = self._next_tick(now)
+                edge.phase, edge.deferred, edge.at = IDLE, inf, now
+            edge.at = max(edge.at, self._next_tick(now))
         self._rebuild_heap()
