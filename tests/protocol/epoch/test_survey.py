@@ -26,7 +26,7 @@ def test_busy_members_of_a_large_cluster_do_not_probe_all_others_when_a_failure_
     members = world.add_members(60, seeds=["m0:7400", "m1:7400"])
     world.start()
     world.expect_agreement(30.0)
-    world.slow(members, 0.05)
+    world.slow(members, 0.2)
     world.crash(members[-6:])
     at_once: Counter[tuple[Endpoint, float]] = Counter()
 
