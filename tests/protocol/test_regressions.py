@@ -185,3 +185,17 @@ def test_two_members_that_fail_together_are_removed_though_one_observer_each_is_
         world.expect_agreement(15.0)
         assert view_of(world, world.live[0].host.endpoint).size == size - 2
     assert pairs, "a cluster in which this can happen"
+
+
+@pytest.mark.parametrize("size", [16, 30])
+def test_an_evicted_seed_founds_the_next_cluster_although_it_asks_other_former_members_each_round(size):
+    world = stable_cluster(size, 1)
+    first, *others = (host.endpoint for host in world.hosts)
+    world.pause([first], 8.0)
+    assert world.run_until(lambda: first not in world.newest, 8.0)
+    world.run(0.5)
+    assert world.run_until(lambda: world.processes_of(first)[-1].evicted, 10.0)
+    world.crash(others)
+    world.restart(others)
+    world.expect_agreement(20.0)
+    assert len(world.live) == size

@@ -497,7 +497,9 @@ class JoinAttempt:
         # a single seed has no other to wait for
         delay = self._settings.bootstrap_delay if self._contacts.seeds or self._contacts.next_seeds else 0.0
         may_found = self._founder and (self.former is None or self.former.has_ended)
-        has_asked_all = set(self._contacts.next_seeds) <= set(self._contacts.seeds)
+        # an evicted process draws other former members for each round, and need not ask those again
+        answered = () if self.former is None else self.former.replaced
+        has_asked_all = set(self._contacts.next_seeds) <= {*self._contacts.seeds, *answered}
         if may_found and has_asked_all and now >= max(self._began + delay, self._contacts.cluster_until):
             return self._end(FoundCluster())
         self._outbox.put(Discover())
