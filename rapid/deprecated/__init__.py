@@ -31,8 +31,7 @@ def install(module_name: str) -> None:
             setattr(owner, old, _Alias(f"{owner.__name__}.{old}", new))
     for name, arguments in names.ARGUMENTS.get(module_name, {}).items():
         if isinstance(target := namespace[name], type):
-            # mypy forbids assigning to a method
-            target.__init__ = _accept_arguments(target.__init__, name, arguments)  # type: ignore[misc]
+            target.__init__ = _accept_arguments(target.__init__, name, arguments)  # type: ignore[misc]  # the class is patched on purpose
         else:
             namespace[name] = _accept_arguments(target, name, arguments)
     if module_name == "rapid.cluster":
