@@ -69,6 +69,7 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (Mistaken, 0),
     (Mistaken, 1),
     (Mistaken, 2),
+    (Mistaken, 45007593),
     (LeftBehind, 4),
     (LeftBehind, 10),
     (LeftBehind, 14046892),
