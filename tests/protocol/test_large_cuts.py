@@ -1,5 +1,6 @@
 """A node handles a large cut in steps, and stays correct while other inputs arrive between them."""
 
+from math import inf
 from random import Random
 
 import pytest
@@ -83,6 +84,17 @@ def test_a_member_answers_probes_while_it_applies_a_cut():
     assert node.configuration.digest == BEFORE.apply(LARGE).digest
     events = [output.event for output in node.drain() if isinstance(output, Notify)]
     assert [event.cut for event in events if isinstance(event, Installed)] == [LARGE]
+
+
+def test_a_given_function_replaces_the_steps():
+    given = Applier(lambda *arguments: arguments)
+    assert (given.advance(BEFORE, LARGE, 0.0), given.due) == ((BEFORE, LARGE), inf)
+
+
+def test_steps_for_an_earlier_configuration_are_discarded():
+    steps_of, other = Applier(), configuration(4)
+    assert steps_of.advance(BEFORE, LARGE, 0.0) is None
+    assert steps_of.advance(other, Cut.of(), 1.0).size == 4
 
 
 def fall_behind(node):

@@ -110,7 +110,9 @@ class Mistaken(RandomWorld):
         if not isinstance(event, Evicted) or endpoint not in self.majority:
             return
         last = self.world.view_of(endpoint)
-        is_own_decision = last is not None and event.cluster_id == str(self.own) and event.version > last.version
+        is_own_decision = (
+            last is not None and event.cluster_id == str(self.own) and event.version > last.version
+        )
         if self.is_lossy and is_own_decision:
             return  # at 10 % loss, 4 % of probes fail, and now and then two observers report the same subject
         if last is None or last.cluster_id == self.own:

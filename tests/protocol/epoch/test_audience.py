@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from random import Random
 
 import pytest
 
@@ -11,6 +12,8 @@ from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.epoch.audience import (
     FANOUT,
+    NOTIFIED_BY_VOTERS,
+    VOTERS_ONLY,
     VOTERS_TOLD,
     announced,
     asked,
@@ -117,6 +120,31 @@ def test_the_voters_notify_the_others_when_all_of_them_go() -> None:
     assert {at(number) for number in range(2, 6)} <= told
 
 
+def large(size: int, *, old: bool = False) -> Configuration:
+    """Three vote. With ``old``, the last member is of the first release."""
+    each = [Member(at(number), NodeId.draw(Random(number)), votes=number < 3) for number in range(size)]
+    if old:
+        each[-1] = Member(at(size - 1), NodeId(bytes(16)), votes=False)
+    return Configuration.of(ClusterId(b"c" * 16), 1, each, 10)
+
+
+def test_in_a_large_cluster_each_member_notifies_some_of_its_subjects() -> None:
+    view = large(NOTIFIED_BY_VOTERS + 1)
+    cut = Cut.of([removal(view, 20), removal(view, 25, left=True)])
+    told = {me: notified(view, cut, me) for me in view.endpoints if me not in (at(20), at(25))}
+    for me, others in told.items():
+        subjects = set(view.subjects(me)) - {at(20), *view.voters}
+        assert set(others) <= subjects
+        assert (at(25) in others) == (at(25) in subjects)
+        assert len(set(others) - {at(25)}) == min(len(subjects - {at(25)}), 10 if view.votes(me) else FANOUT)
+    assert set().union(*told.values()) == set(view.endpoints) - {at(20), *view.voters}
+
+
+@pytest.mark.parametrize("view", [large(NOTIFIED_BY_VOTERS), large(NOTIFIED_BY_VOTERS + 1, old=True)])
+def test_only_voters_notify_in_a_smaller_cluster_or_beside_an_older_member(view: Configuration) -> None:
+    assert notified(view, Cut.of(), at(9)) == []
+
+
 # -- wishes
 
 
@@ -131,6 +159,12 @@ def test_where_few_vote_a_member_asks_some_voters_and_others_each_time() -> None
     assert [len(group) for group in groups] == [VOTERS_TOLD] * 3
     assert {endpoint for group in groups for endpoint in group} == set(view.voters)
     assert set(groups[0]).isdisjoint(groups[1])
+
+
+def test_a_member_that_no_voter_answers_asks_its_observers_too() -> None:
+    view = members(40, 3)
+    assert set(asked(view, at(30), VOTERS_ONLY - 1)) == set(view.voters)
+    assert set(asked(view, at(30), VOTERS_ONLY)) == {*view.voters, *view.observers(at(30))}
 
 
 def test_the_only_member_asks_nobody() -> None:

@@ -534,3 +534,18 @@ def test_the_order_of_a_report_its_withdrawal_and_a_departure_does_not_matter(or
         known = {(a.status, a.rings, a.revision) for a in log.gossip.full_state(complete=False).alerts}
         told.append((log.gossip.digest, known))
     assert told[0] == told[1]
+
+
+def test_diverted_entries_reach_the_neighbours_only_with_the_flood() -> None:
+    log, diverted = Log(at(1), at(2)), []
+    log.gossip.divert = lambda *arguments: diverted.append(arguments)
+    log.gossip.append(FACTS[0], at(5), 3.0)
+    assert (diverted, log.gossip.due) == ([(FACTS[0], at(5), 3.0)], inf)
+    log.gossip.send_collected([], [at(7)])
+    log.gossip.send_collected([FACTS[0]], [at(7), at(8)])
+    batch = GossipBatch(at(0), CLUSTER, 1, alerts=(FACTS[0],))
+    assert log.sent == [(target, replace(batch, collected=True)) for target in (at(7), at(8))]
+    log.sent.clear()
+    log.gossip.flood(4.0)
+    assert (log.gossip.divert, log.gossip.due) == (None, 4.0)
+    assert log.flush() == [(at(1), batch), (at(2), batch)]
