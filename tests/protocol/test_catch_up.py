@@ -326,3 +326,13 @@ def test_all_entries_are_exchanged_when_two_digests_differ_twice_in_a_row() -> N
         True,
     ]
     assert follower.outbox.stats["gossip_exchanges"] == 2
+
+
+def test_a_member_requests_nothing_while_it_applies_a_cut() -> None:
+    follower = Follower()
+    follower.catch_up.is_applying = True
+    assert not follower.asked(named(1).endpoint, 0.0)
+    follower.catch_up.missed = Cuts(named(1).endpoint, CLUSTER, 7, ())
+    follower.catch_up.installed(None, None)
+    assert follower.asked(named(1).endpoint, 0.0)
+    assert follower.catch_up.missed is None, "a snapshot ends the missed cuts"

@@ -13,6 +13,7 @@ import pytest
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.admission.join_handler import MAX_VERSIONS_AHEAD
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
@@ -31,6 +32,7 @@ from rapid.protocol.outputs import HealthCheckRequest, Notify, Rejected, Reply, 
 from tests.protocol.fakes import CLUSTER, named
 from tests.protocol.harness import Net, at, view
 
+from . import joiners
 from .observer import AGAIN, JOINER, LAN, OTHER, TOKEN, Observer
 
 # -- a joiner's first request
@@ -433,3 +435,24 @@ def test_a_joiner_that_names_a_later_view_is_reported_once_that_view_is_installe
     assert {(version, alert.subject, alert.status) for version, alert in reports()} == {
         (after.version, joiner, Status.UP)
     }
+
+
+def test_a_crowd_is_verified_by_its_seed_instead_of_by_observers() -> None:
+    seed = Observer(checks=True)
+    crowd = [joiners.joiner(number) for number in range(CROWD + 1)]
+    for member in crowd:
+        seed.ask(member)
+    assert seed.said()[-1] == (TOKEN, seed.referral(crowd[-1], attempt=7, crowd=len(crowd)))
+    for member in crowd[:3]:
+        seed.observe(member, f"to {member.endpoint.port}", relay=True)
+    assert seed.said() == []
+    seed.give_up(crowd[2], "gave up")
+    assert [token for token, _ in seed.said()] == ["gave up"]
+    for _ in range(2):
+        seed.handler.wake(seed.now + 0.05)
+    assert seed.probed() == [member.endpoint for member in crowd[:2]]
+    seed.answers(crowd[0])
+    seed.handler.refused(crowd[1].endpoint)
+    seed.silence()
+    refusals = [(token, message.detail) for token, message in seed.said() if isinstance(message, JoinReply)]
+    assert refusals == [("to 1", "its host refused the connection")]

@@ -553,3 +553,20 @@ def test_in_a_large_cluster_where_all_vote_members_leave_that_to_the_observers(
     alone.hears(0.0, alerts=(alone.down(1, 1),))
     alone.run(LAN.quorum_timeout + 3.0)
     assert bool(alone.probed()) is (surveys and (alone.view.voter_index(at(0)) or 0) < 32)
+
+
+# -- a crowd of joiners
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_crowd_is_reported_in_steps_and_sent_in_one_batch(size: int) -> None:
+    alone = Alone(size)
+    crowd = [named(100 + number) for number in range(2 * module.AT_ONCE + 1)]
+    alone.epoch.admit(crowd, 1.0)
+    assert (len(alone.epoch.gossip.alerts), alone.epoch.due) == (module.AT_ONCE, 1.0 + module.PAUSE)
+    assert alone.epoch.agreement.proposal is None
+    alone.run(1.01)
+    alerts = [Alert(at(0) if size == 1 else None, joiner, Status.UP, ALL) for joiner in crowd]
+    assert alone.epoch.gossip.alerts == alerts
+    assert alone.epoch.agreement.proposal == Cut.of((), crowd)
+    assert [batch.alerts for batch in alone.received_by(at(1))[:1]] == [tuple(alerts)] * (size > 1)

@@ -40,7 +40,7 @@ class Joiner:
         self.context = new_context(at(1), SETTINGS, Random(rng), {}, votes=votes)
         self.attempt = JoinAttempt(self.context, self.context.member, [*map(at, seeds)], 0.0, **options)
         self.outcome = self.attempt.wake(0.0)
-        self.sent()
+        self.asked_first = [to for to, _ in self.sent()]
 
     def sent(self) -> list[tuple[Endpoint, Message]]:
         return [(one.to, one.message) for one in self.context.outbox.drain() if isinstance(one, Send)]

@@ -1,0 +1,128 @@
+"""A joiner in a crowd: it stays with its seed, waits longer, and lasts while the cluster makes progress."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from rapid.overlay.member import NodeId
+from rapid.protocol.join.join_attempt import OBSERVE_ATTEMPTS
+from rapid.protocol.join.outcome import GaveUp
+from rapid.protocol.messages import (
+    PROTOCOL_VERSION,
+    ConfigurationRequest,
+    HoldNotice,
+    JoinReply,
+    JoinRequest,
+    JoinStatus,
+    ObserveRequest,
+    Probe,
+)
+from tests.protocol.harness import at
+from tests.protocol.situations import ELSEWHERE, HERE
+
+from .test_join_steps import SETTINGS, WAIT, Joiner
+
+
+def waits_at(joiner, now, crowd=32):
+    joiner.attempt.replied(JoinReply(at(2), JoinStatus.WAITING, None, 0, attempt=1, crowd=crowd), now)
+
+
+def follower(**options):
+    """Return a process that is not a seed, and has asked seed 2 first."""
+    for rng in range(20):
+        joiner = Joiner(2, 3, rng=rng, **options)
+        if joiner.asked_first == [at(2)]:
+            return joiner
+    raise AssertionError("it never asks seed 2 first")
+
+
+def test_it_stays_with_a_seed_that_is_joining_for_longer_in_a_larger_crowd():
+    joiner = follower()
+    waits_at(joiner, 0.1)
+    assert joiner.attempt.reason == f"seed {at(2)} is not in a cluster yet"
+    assert joiner.next_request()[:2] == (0.1 + 2 * WAIT, at(2))
+
+
+def test_it_stops_waiting_when_that_seed_is_gone():
+    joiner = follower()
+    waits_at(joiner, 0.1)
+    joiner.attempt.unreachable(at(2), 0.2)
+    assert joiner.next_request()[0] == 0.2
+
+
+def test_a_seed_does_not_wait_at_another():
+    joiner = Joiner(2, 1)
+    joiner.attempt.replied(JoinReply(at(2), JoinStatus.WAITING, HERE, 7, attempt=1, crowd=320), 0.1)
+    assert (joiner.attempt.contact, joiner.attempt.cluster_id, joiner.attempt.version) == (None, None, 0)
+    assert joiner.attempt.due < WAIT
+
+
+def test_in_a_crowd_it_always_asks_through_its_seed():
+    joiner = follower()
+    joiner.is_referred(0.1, crowd=32, attempt=1)
+    asked = [(at(2), ObserveRequest(at(1), joiner.attempt.member, HERE, 7, relay=True))]
+    assert joiner.sent() == asked
+    assert (joiner.attempt.contact, joiner.attempt.version) == (at(2), 7)
+    now, seed, request = joiner.next_request()
+    assert (now, seed) == (0.1 + (OBSERVE_ATTEMPTS + 2) * WAIT, at(2))
+    joiner.is_referred(now, crowd=1, attempt=request.attempt)
+    assert joiner.sent() == asked
+
+
+@pytest.mark.parametrize(("crowd", "extended"), [(0, 0), (32, 0), (33, 1)])
+def test_its_timeout_begins_anew_when_the_crowd_grows(crowd, extended):
+    joiner = follower(deadline=SETTINGS.join_timeout + 0.5)
+    joiner.is_referred(0.1, crowd=32)
+    joiner.is_referred(10.0, crowd=crowd)
+    assert joiner.context.stats["join_timeouts_extended"] == extended
+    while not isinstance(joiner.attempt.wake(now := joiner.attempt.due), GaveUp):
+        pass
+    assert now == SETTINGS.join_timeout + (10.0 if extended else 0.5)
+
+
+def test_it_passes_on_what_is_left_of_the_hold_of_its_cluster():
+    joiner = follower()
+    assert (joiner.attempt.hold(0.0), joiner.attempt.recent) == (None, False)
+    joiner.is_referred(1.0, hold=HoldNotice(3, 5.0), recent=True)
+    assert [joiner.attempt.hold(now) for now in (2.5, 9.0)] == [HoldNotice(3, 3.5), HoldNotice(3, 0.0)]
+    assert joiner.attempt.recent
+
+
+@pytest.mark.parametrize(
+    ("change", "expected", "is_admitted"),
+    [
+        ({}, True, True),
+        ({"version": 7}, True, False),
+        ({"sequence": 0}, True, False),
+        ({"cluster_id": ELSEWHERE}, True, False),
+        ({"target": NodeId(bytes(16))}, False, False),
+    ],
+)
+def test_a_probe_from_a_later_view_shows_that_it_was_admitted(change, expected, is_admitted):
+    joiner = follower()
+    probe = Probe(at(40), joiner.attempt.member.node_id, 1, HERE, 8, 0)
+    joiner.attempt.watched(probe, 0.05)
+    assert not joiner.attempt.expects(at(40)), "it has asked nobody yet"
+    joiner.is_referred(0.1, crowd=32)
+    joiner.sent()
+    joiner.attempt.watched(replace(probe, **change), 0.2)
+    assert joiner.attempt.expects(at(40)) == expected
+    joiner.attempt.wake(0.2 + WAIT / 2)
+    asked = [(to, type(message)) for to, message in joiner.sent()]
+    assert asked == [(at(40), ConfigurationRequest)] * is_admitted
+
+
+def test_only_a_seed_takes_joiners_along_and_never_another_seed():
+    request = JoinRequest(at(9), NodeId(bytes(16)), PROTOCOL_VERSION, 10, 9, 3)
+    seed, electing = Joiner(2, 1), Joiner(2, 1, founds=True, expected=2)
+    assert seed.attempt.serves(request)
+    assert not seed.attempt.serves(replace(request, sender=at(2)))
+    assert not seed.attempt.serves(replace(request, candidate=True))
+    assert not follower().attempt.serves(request)
+    assert not electing.attempt.serves(request)
+    electing.is_referred(0.1)
+    assert electing.attempt.serves(request)
+    electing.attempt.withdraw(0.2)
+    assert not electing.attempt.serves(request)
