@@ -18,8 +18,11 @@ import tomllib
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, NamedTuple
+
+from tests.mutation.changed import changed_functions
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
@@ -190,19 +193,29 @@ def toml(name: str, table: dict[str, Any]) -> str:
     return "\n".join([f"[{name}]", *(f"{key} = {json.dumps(value)}" for key, value in table.items()), ""])
 
 
-def run(scope: Scope, jobs: int, *, again: bool = False) -> Result:
+def changed_since(commit: str, module: str) -> list[str]:
+    """The patterns for the mutants of the functions that have changed in a module."""
+    existed = output(ROOT, "git", "ls-tree", commit, module)
+    before = output(ROOT, "git", "show", f"{commit}:{module}") if existed else ""
+    prefix = module.removesuffix(".py").replace("/", ".")
+    return [f"{prefix}.{name}__mutmut_*" for name in changed_functions(before, (ROOT / module).read_text())]
+
+
+def run(scope: Scope, jobs: int, *, again: bool = False, patterns: Sequence[str] = ()) -> Result:
     """Make the mutants of a module and run its tests on each; ``again`` only on the last run's survivors."""
     last = scope.directory / "survivors"
     only = last.read_text().split() if again and last.exists() else []
     work = prepare(scope)
     with (work / "log").open("w") as log:
-        command = [MUTMUT, "run", "--max-children", str(jobs), *only]
+        command = [MUTMUT, "run", "--max-children", str(jobs), *(only or patterns)]
         status = subprocess.call(command, cwd=work, env=os.environ | PYTEST_VARIABLES, stdout=log, stderr=log)
     if status:
         raise SystemExit(f"mutmut failed on {scope.module}: exit status {status}; see {work / 'log'}")
     result, names = Result(scope), []
     for line in output(work, MUTMUT, "results", "--all", "true").splitlines():
         name, _, outcome = line.strip().partition(": ")
+        if patterns and not any(fnmatchcase(name, pattern) for pattern in patterns):
+            continue
         if only and name not in only:
             outcome = "killed"
         result.outcomes[outcome] += 1
@@ -227,6 +240,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--again", action="store_true", help="try only the last survivors, after tests were added for them"
     )
+    parser.add_argument(
+        "--since", metavar="COMMIT", help="try only the functions that have changed, and list their survivors"
+    )
     options = parser.parse_args(arguments)
     table = tomllib.loads((HERE / "scopes.toml").read_text())
     known = read_known((HERE / "known.toml").read_text())
@@ -239,9 +255,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
         parser.error(f"nothing to mutate: {' '.join(options.paths)}; scopes.toml has no module there")
     results: list[Result] = []
     for scope in chosen:
-        results.append(result := run(scope, options.jobs, again=options.again))
+        patterns = changed_since(options.since, scope.module) if options.since else []
+        if options.since and not patterns:
+            continue
+        results.append(result := run(scope, options.jobs, again=options.again, patterns=patterns))
         killed, total = score([result], known, scope.module)
         print(f"{scope.module}: {killed} of {total} killed, {result.total - total} equivalent", flush=True)
+    if options.since:  # scopes.toml counts the survivors of whole modules
+        survivors = {mutant for result in results for mutant in result.survivors} - known.equivalent
+        print(*(f"survives: {mutant}" for mutant in sorted(survivors)), sep="\n")
+        killed, total = score(results, known, "")
+        return 100 * killed < min(table["scores"].values()) * total
     # the score of a folder is known only when all of its modules were tried
     partly = {scope.folder for scope in scopes if scope not in chosen}
     least = {folder: percent for folder, percent in table["scores"].items() if folder not in partly}

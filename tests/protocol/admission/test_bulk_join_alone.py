@@ -187,9 +187,17 @@ def test_a_member_is_not_assigned_wards_by_the_collector():
 
 
 def test_a_cluster_with_an_older_member_ignores_reported_joiners():
-    process = Process(OLD)
-    process.tell(OLD, 50)
-    assert process.bulk.due == inf
+    process = Process(FIRST, OLD)
+    process.tell(FIRST, 50)
+    process.run()
+    assert (process.sent(Joiners), process.admitted) == ([], [])
+
+
+def test_a_reported_joiner_at_the_address_of_a_member_is_not_admitted():
+    process, intruder = Process(LAST), Member(LAST.endpoint, joiner(0).node_id)
+    process.bulk.on_joiners(Joiners(LAST.endpoint, CLUSTER, 7, (intruder, joiner(1)), True), 1.0)
+    process.run()
+    assert [members for members, _ in process.admitted] == [[joiner(1)]]
 
 
 def test_wards_are_taken_over_only_after_a_quiet_time():
