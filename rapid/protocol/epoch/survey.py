@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from math import inf
 
@@ -15,7 +16,7 @@ ROUNDS = 4
 
 
 class Survey:
-    """Probes the reported members, and those whose observers are reported.
+    """Probes the reported members, and those that have lost several observers.
 
     In a mass failure, some members lose most of their observers and cannot be reported. The survey begins
     when a failure has been reported for ``probe_interval`` without a decision. Where all members vote, it
@@ -91,11 +92,16 @@ class Survey:
         return probed, silent
 
     def _suspects(self, detector: CutDetector, now: float) -> list[Endpoint]:
-        """Return the reported members and their subjects, except those heard from recently."""
+        """Return the reported members and those that lack observers, except the ones heard from recently.
+
+        A member lacks observers when ``l`` of its rings belong to reported members that have missed a probe.
+        Probing all their subjects would overload the voters: one lossy member reports K, which observe K².
+        """
         reported = detector.reported
-        suspects = dict.fromkeys(reported)
-        for endpoint in reported:
-            suspects.update(dict.fromkeys(self._configuration.subjects(endpoint)))
+        silent = (endpoint for endpoint in reported if endpoint in self._asked)
+        lost_rings = Counter(subject for one in silent for subject in self._configuration.subjects(one))
+        unobserved = (subject for subject, count in lost_rings.items() if count >= self._settings.l)
+        suspects = dict.fromkeys((*reported, *unobserved))
         since = now - self._settings.probe_interval
         return [
             endpoint

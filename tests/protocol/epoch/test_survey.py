@@ -14,7 +14,7 @@ from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.epoch.survey import ROUNDS, Survey
 from rapid.protocol.messages import Message, Probe
 from rapid.settings import Settings
-from rapid.simulation import World
+from rapid.simulation import ANY, Link, World
 from tests.protocol.harness import at
 
 LAN = Settings.lan()
@@ -36,6 +36,22 @@ def test_busy_members_of_a_large_cluster_do_not_probe_all_others_when_a_failure_
     world.watch(count)
     assert not world.run_until(world.agreed, 2 * settings.quorum_timeout)
     assert max(at_once.values()) <= 2 * settings.k
+
+
+def test_a_few_lossy_members_do_not_make_the_voters_probe_the_whole_cluster() -> None:
+    world = World(1, rejoin=False)
+    voter, *_ = world.add_members(3)
+    lossy = world.add_members(147, votes=False)[:3]
+    world.start()
+    world.expect_agreement(10.0)
+    world.run(3.0)
+    probed = set()
+    world.watch(lambda sender, sent: sender == voter and isinstance(sent, Probe) and probed.add(sent.target))
+    world.link(ANY, lossy, Link(loss=0.8))
+    assert world.run_until(lambda: world.newest.size < 150, 30.0)
+    assert not any(endpoint in world.newest for endpoint in lossy)
+    assert world.newest.size == 147
+    assert len(probed) < 60
 
 
 # -- the survey alone
@@ -95,13 +111,20 @@ def test_a_reported_member_is_probed_four_times_and_then_reported_as_silent(
     assert at(7) in surveyor.survey.unreachable
 
 
-def test_those_whom_a_reported_member_observes_are_probed_as_well() -> None:
-    """Their observers may have failed together."""
-    surveyor = Surveyor()
-    surveyor.report(7)
+@pytest.mark.parametrize("answers", [False, True])
+def test_those_that_have_lost_several_observers_are_probed_as_well(answers: bool) -> None:
+    """Their other observers may have failed too."""
+    surveyor, reported = Surveyor(), {at(7), at(9)}
+    surveyor.report(7, 9)
     surveyor.run(LAN.probe_interval)
-    expected = {at(7), *surveyor.view.subjects(at(7))} - {at(0)}
-    assert {endpoint for _, endpoint in surveyor.probed} == expected
+    assert {endpoint for _, endpoint in surveyor.probed} == reported
+    for endpoint in reported if answers else ():
+        surveyor.survey.heard(endpoint, LAN.probe_interval)
+    surveyor.run(LAN.probe_interval + LAN.probe_timeout / 2)
+    lost = {one: sum(map(surveyor.view.observers(one).count, reported)) for one in surveyor.view.endpoints}
+    assert {LAN.l - 1, LAN.l} <= {count for one, count in lost.items() if one not in (at(0), *reported)}
+    unobserved = {one for one, count in lost.items() if count >= LAN.l and not answers} - {at(0)}
+    assert {endpoint for _, endpoint in surveyor.probed} == reported | unobserved
 
 
 def test_a_member_that_has_just_been_heard_is_not_probed() -> None:

@@ -19,7 +19,7 @@ from tests.protocol.situations import HERE
 ALL = state_of(30).configuration
 FEW = Configuration.of(HERE, 7, [replace(one, votes=one.endpoint < at(3)) for one in ALL.members], LAN.k)
 FAILED = FEW.observers(at(0))[0]
-SUSPECTS = {FAILED, *FEW.subjects(FAILED)} - {at(0)}
+SUSPECTS = {FAILED}
 
 
 class Voter:
@@ -53,7 +53,7 @@ def test_it_begins_a_while_after_the_first_report(mine: Configuration, pause: fl
     assert survey.wake(Voter().detector, 2.6) == ([], [])
 
 
-def test_a_reported_member_and_its_subjects_are_found_silent_once_after_several_probes() -> None:
+def test_a_reported_member_is_found_silent_once_after_several_probes() -> None:
     voter = Voter()
     assert voter.rounds(ROUNDS) == [(SUSPECTS, set())] * ROUNDS
     assert voter.rounds(ROUNDS) == [(set(), SUSPECTS)] + [(set(), set())] * (ROUNDS - 1)
