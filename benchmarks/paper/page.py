@@ -104,7 +104,7 @@ def peers(results: Results) -> Table:
 def faults(results: Results) -> Table:
     """Return each system's reaction to faulty links."""
     systems = [*OURS, *results.peers()]
-    method = "On one machine eight clusters run at once, which counts as others' CPU."
+    method = "On one machine all systems run at once, which counts as others' CPU."
     table = Table("Faulty links", ["fault", *map(label, systems)], method=method)
     for experiment, title in _FAULTS.items():
         if any(run.outcome == OK for _, run in results.select(experiment)):

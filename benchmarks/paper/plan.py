@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import product, zip_longest
+from itertools import product
 from pathlib import Path
 
 from benchmarks.paper.simulations import FAULTS as SIMULATED_FAULTS
@@ -152,7 +152,7 @@ def _bench(
 
 
 def _plain(setup: Setup, number: int) -> Batches:
-    yield [_bench(setup, "plain", ["lifecycle-long"], OURS, setup.scale.nodes, number, 53)], 1
+    yield [_bench(setup, "plain", ["lifecycle-long"], OURS, setup.scale.nodes, number, 72)], 1
 
 
 def _peers(setup: Setup, number: int) -> Batches:
@@ -165,12 +165,12 @@ def _larger(setup: Setup, number: int) -> Batches:
         peers = [*OURS, *setup.peers] if nodes <= setup.scale.compared_up_to else OURS
         # the paper kills ten members, and its peers need minutes to bootstrap
         options = {"fraction": 10 / nodes, "limit": 400} if nodes in PAPER_SIZES else {"limit": 120}
-        yield [_bench(setup, "larger", ["lifecycle"], peers, nodes, number, 35 + nodes / 10, **options)], 1
+        yield [_bench(setup, "larger", ["lifecycle"], peers, nodes, number, 35 + nodes / 3, **options)], 1
 
 
 def _faults(setup: Setup, number: int) -> Batches:
     scale = setup.scale
-    seconds = scale.fault + 2 * scale.fault_settle + scale.faulty / 2
+    seconds = scale.fault + 2 * scale.fault_settle + scale.faulty
 
     def step(experiments: Sequence[str], peers: Sequence[str]) -> Step:
         options = {"settle": scale.fault_settle}
@@ -179,16 +179,14 @@ def _faults(setup: Setup, number: int) -> Batches:
     if setup.inventory is not None:
         yield [step(FAULTS, [*OURS, *setup.peers])], 1
         return
-    # timers dominate these runs, so eight clusters share the machine; ours cost most, and are kept apart
-    light = [*setup.peers[: len(OURS)]]
-    others = setup.peers[len(OURS) :]
-    for pair in (*zip_longest(OURS, light), *zip_longest(others[::2], others[1::2])):
-        steps = [step([fault], [peer]) for peer in pair if peer is not None for fault in FAULTS]
+    # timers dominate these runs, so the systems share the machine, and meet each fault under the same load
+    for fault in FAULTS:
+        steps = [step([fault], [peer]) for peer in (*OURS, *setup.peers)]
         yield steps, len(steps)
 
 
 def _cold(setup: Setup, number: int) -> Batches:
-    yield [_bench(setup, "cold", ["bootstrap-cold"], [*OURS, *setup.peers], setup.scale.cold, number, 9)], 1
+    yield [_bench(setup, "cold", ["bootstrap-cold"], [*OURS, *setup.peers], setup.scale.cold, number, 12)], 1
 
 
 def _calls(setup: Setup, number: int) -> Batches:
@@ -202,12 +200,12 @@ def _hand_off(setup: Setup, number: int) -> Batches:
     cases = [(3, 2)] if setup.scale.is_small else [(4, 20), (30, 20)]
     for members, moves in cases:
         command = _python("benchmarks.calls.moving", f"--json --settle=0.5 --{members=} --{moves=}")
-        yield [Step(f"moving-{members}-{number}", command, 12 + members / 3)], 1
+        yield [Step(f"moving-{members}-{number}", command, 12 + members * 2 / 3)], 1
 
 
 def _placement(setup: Setup, number: int) -> Batches:
     options = "--repeat=2 --most=20" if setup.scale.is_small else "--repeat=5"
-    yield [Step("sizes", _python("benchmarks.declarative", f"sizes {options}"), 45)], 1
+    yield [Step("sizes", _python("benchmarks.declarative", f"sizes {options}"), 70)], 1
     yield [Step("tight", _python("benchmarks.declarative", f"tight --zones {options}"), 25)], 1
 
 
@@ -247,7 +245,7 @@ def _exclusive(setup: Setup, number: int) -> Batches:
 def _simulated(setup: Setup, number: int) -> Batches:
     smallest = setup.scale.simulated[0]
     cases = [
-        *((name, smallest, 35) for name in SIMULATED_FAULTS),
+        *((name, smallest, 60) for name in SIMULATED_FAULTS),
         ("crash", smallest, 12),
         *(("bootstrap", nodes, nodes / 300) for nodes in setup.scale.simulated),
     ]
