@@ -270,3 +270,12 @@ def test_a_stream_of_alerts_delays_the_root_for_one_batch_at_most():
     root = Proband(ROOT)
     arrivals = [(1.0 + 0.07 * number, down(root.others[number], ALL_RINGS)) for number in range(12)]
     assert proposed_at(root, arrivals) == 1.5
+
+
+def test_the_first_coordinator_leaves_time_for_the_flood_before_a_classic_round():
+    settings, root = Settings.lan(), Proband(ROOT)
+    root.receive(1.0, alerts=(leaving(root.others[0]),))
+    sent = [(now, batch) for now, _, batch in root.run(10.0) if isinstance(batch, GossipBatch)]
+    flooded = min(now for now, batch in sent if not batch.collected)
+    prepared = min(now for now, batch in sent if batch.prepares)
+    assert prepared - flooded == pytest.approx(settings.fast_round_timeout, abs=0.1)
