@@ -143,6 +143,7 @@ async def measure(system: str, options: argparse.Namespace) -> dict[str, object]
         packets = (sent(network.hosts) - before) / (clock() - begun) / options.members
         faults = {}
         for name, fault in FAULTS.items():
+            await trial.until_at_work()  # the job may have moved during the pause
             struck = clock()
             await fault(trial)
             await workers.until(lambda: workers.is_whole, WITHIN, "not all are back")
