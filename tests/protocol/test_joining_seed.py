@@ -81,7 +81,7 @@ def test_a_joiner_verifies_an_assigned_ward_and_passes_the_first_view_on():
     node.receive(Snapshot(FOUNDER.endpoint, view), 0.1)
     assert [one.to for one in run(node, 0.1) if isinstance(one.message, Snapshot)] == [WARD.endpoint]
     node.receive(Snapshot(FOUNDER.endpoint, view), 0.1)
-    assert node.stats["late_snapshot"] == 1, "a second copy is no fault of its sender"
+    assert node.stats["late_snapshot"] == 1, "a repeated snapshot is counted as late"
 
 
 def test_a_seed_verifies_the_joiners_of_its_crowd_for_the_cluster_that_it_has_asked():
