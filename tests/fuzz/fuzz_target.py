@@ -149,19 +149,21 @@ class FuzzTarget:
         return proposals[digest[0]] if digest[0] < min(KNOWN, len(proposals)) else digest
 
     def _member(self, member: Member) -> Member:
-        return Member(member.endpoint, self._node_id(member.node_id, member.endpoint), member.metadata)
+        return replace(member, node_id=self._node_id(member.node_id, member.endpoint))
 
     def _removal(self, removal: Removal) -> Removal:
         node_id = self._node_id(removal.node_id, removal.endpoint)
         return Removal(removal.endpoint, node_id, removal.left)
 
     def _cut(self, cut: Cut) -> Cut:
-        return Cut.of(map(self._removal, cut.removed), map(self._member, cut.joined))
+        joined, updated = map(self._member, cut.joined), map(self._member, cut.updated)
+        return Cut.of(map(self._removal, cut.removed), joined, updated, cut.writes)
 
     def _configuration(self, configuration: Configuration) -> Configuration:
         k = self.net.settings.k if configuration.k < KNOWN else configuration.k
         cluster_id, version = self._cluster_id(configuration.cluster_id), self._version(configuration.version)
-        return Configuration.of(cluster_id, version, map(self._member, configuration.members), k)
+        members, seats = map(self._member, configuration.members), self._fitted(configuration.seats)
+        return Configuration.of(cluster_id, version, members, k, configuration.values, seats)
 
     def _alert(self, alert: Alert) -> Alert:
         subject, mine = self._member(alert.subject), view(self.victim)

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from collections import deque
 
+from rapid.overlay.agreed_values import Value
+from rapid.proto import rapid_pb2 as pb
+from rapid.proto import value_parts
 from rapid.proto.codec import encode
 from rapid.proto.frames import FrameWriter
+from rapid.proto.pieces import Encoded, divided
 from rapid.protocol.messages import Decided, GossipBatch, Joiners, Message
 from tests.protocol.harness import at
 
@@ -15,6 +19,9 @@ from .fuzz_target import FuzzTarget
 PAUSE = 2
 TOGETHER = 12
 """The number of messages in one script."""
+PIECE = 500
+"""Bytes: so few that the messages of a small cluster are divided."""
+VALUE = Value("plan", 1, b"data", 7)
 
 
 def of(target: str) -> list[bytes]:
@@ -23,13 +30,29 @@ def of(target: str) -> list[bytes]:
 
 
 def codec() -> list[bytes]:
-    """Return the longest message of each kind, and all of them as one stream."""
-    longest: dict[type[Message], bytes] = {}
-    for _, said in _overheard():
-        encoded = encode(said)
-        longest[type(said)] = max(longest.get(type(said), b""), encoded, key=len)
-    frames = FrameWriter(targets.SPEAKER, targets.FRAME_LIMIT).frames(deque(longest.values()))
-    return [*longest.values(), b"".join(targets.piece(0, 0, frame) for frame in frames)]
+    """Return the longest message of each kind, all of them as one stream, and a stream for each in pieces."""
+    longest = longest_messages()
+    encoded = list(map(encode, longest))
+    large = [pieces for message in longest if (pieces := divided(message, PIECE)) is not None]
+    return [*encoded, _frame(encoded), *(_frame([pieces]) for pieces in large), _value_in_parts()]
+
+
+def longest_messages() -> list[Message]:
+    """Return the longest message of each kind."""
+    ordered = sorted((said for _, said in _overheard()), key=lambda said: len(encode(said)))
+    return list({type(said): said for said in ordered}.values())
+
+
+def _frame(encoded: list[Encoded]) -> bytes:
+    frames = FrameWriter(targets.SPEAKER, targets.FRAME_LIMIT).frames(deque(encoded))
+    return b"".join(targets.piece(0, 0, frame) for frame in frames)
+
+
+def _value_in_parts() -> bytes:
+    """The encoder divides only values that are longer than any input of the fuzzer."""
+    parts = [pb.ValuePart(data=b"da", more=True), *value_parts.pack([VALUE])]
+    batch = pb.GossipBatch(cluster_id=bytes(16), version=1, writes=parts)
+    return pb.Message(gossip_batch=batch).SerializeToString()
 
 
 def node() -> list[bytes]:
@@ -43,7 +66,7 @@ def node() -> list[bytes]:
 
 
 def _overheard() -> list[tuple[object, Message]]:
-    """One joins, not reached by all; some use leases; one crashes, returns, leaves; one misses that."""
+    """Return the messages of a join, a write, leases, a restart, a missed leave and a forced cluster."""
     said: list[tuple[object, Message]] = []
     deaf: list[object] = []
 
@@ -60,6 +83,8 @@ def _overheard() -> list[tuple[object, Message]]:
     net.blocked = set()
     members[1].update(net.now, metadata={"role": "updated"})
     net.settle(members[1])
+    members[2].write(VALUE, None, net.now)
+    net.settle(members[2])
     for member in members[:3]:
         member.use_lease(True, net.now)
         net.settle(member)

@@ -9,16 +9,14 @@ from typing import get_args
 
 import pytest
 
-from rapid.proto.codec import decode
 from rapid.protocol.messages import Message
 
 from . import guided, seeds, targets
 
 
 def test_the_fuzzers_first_inputs_have_a_message_of_every_type() -> None:
-    *said, stream = seeds.codec()
-    assert {type(decode(one, targets.SPEAKER)) for one in said} == set(get_args(Message))
-    for one in (*said, stream):
+    assert set(map(type, seeds.longest_messages())) == set(get_args(Message))
+    for one in seeds.codec():
         targets.codec(one)
 
 

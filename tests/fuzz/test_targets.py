@@ -10,14 +10,15 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from rapid.consensus.statements import Rank
-from rapid.overlay.cut import CutDigest
+from rapid.overlay.agreed_values import Value
+from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import ClusterId, NodeId
 from rapid.proto.codec import Encoder, encode
 from rapid.proto.frames import FrameWriter
 from rapid.protocol.catch_up import CatchUp
-from rapid.protocol.messages import ConfigurationRequest, GossipBatch, Message
+from rapid.protocol.messages import ConfigurationRequest, Decided, GossipBatch, Message
 from tests.proto.strategies import ANY, ME, messages
-from tests.protocol.harness import at
+from tests.protocol.harness import at, view
 
 from . import fuzz_target, targets
 from .fuzz_target import EPOCH, HELD, KNOWN
@@ -36,6 +37,7 @@ NEAR = replace(
     numbers=st.integers(0, 4) | ANY.numbers,
     sequences=st.integers(0, 40),
     k=st.integers(1, 9),
+    revisions=st.just(1) | st.integers(0, 4) | ANY.revisions,
 )
 """So near to what the members know that they take it seriously."""
 KINDS = messages(NEAR)
@@ -101,6 +103,16 @@ def test_a_member_survives_any_sequence_of_valid_messages(script: bytes) -> None
 @example(b"")
 def test_a_member_survives_damaged_messages(script: bytes) -> None:
     targets.node(script)
+
+
+def test_a_cut_reaches_the_member_with_its_updates_and_writes() -> None:
+    target = fuzz_target.FuzzTarget()
+    other = replace(target.members[1].member, votes=False)
+    cut = Cut.of(updated=[other], writes=[Value("plan", 1, b"data")])
+    target.hear(1, 0, Decided(ME, ClusterId(bytes(16)), EPOCH, cut.digest, cut))
+    installed = view(target.victim)
+    assert not installed.votes(other.endpoint)
+    assert installed.values.get("plan").data == b"data"
 
 
 def test_a_script_is_divided_into_its_steps() -> None:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
+from inspect import signature
 from typing import Any
 
 from hypothesis import strategies as st
 
 from rapid.consensus.statements import ROUND_LIMIT, Accept, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import REVISION_LIMIT, Alert, AlertReason, Status
-from rapid.overlay.configuration import Configuration
+from rapid.overlay.agreed_values import AgreedValues, Value
+from rapid.overlay.configuration import SEATED_VOTERS, Configuration
 from rapid.overlay.cut import Cut, CutDigest, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.proto.values import MEMBERS_LIMIT, VERSION_LIMIT
@@ -19,6 +22,7 @@ from rapid.protocol.messages import (
     Cuts,
     Decided,
     GossipBatch,
+    HoldNotice,
     Joiners,
     JoinerUnreachable,
     JoinReply,
@@ -68,6 +72,8 @@ class Domain:
     sequences: Strategy
     k: Strategy
     names: Strategy
+    revisions: Strategy
+    """Of values, and the serials of holds."""
 
 
 ANY = Domain(
@@ -83,6 +89,7 @@ ANY = Domain(
     sequences=_words,
     k=st.integers(1, 12),
     names=st.text(max_size=60).filter(str.isprintable),
+    revisions=st.integers(0, VERSION_LIMIT - 1),
 )
 """All that the wire carries."""
 
@@ -93,23 +100,32 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
     numbers, versions, node_ids = domain.numbers, domain.versions, domain.node_ids
     cluster_ids, digests, ranks = domain.cluster_ids, domain.digests, domain.ranks
     members = st.builds(Member, domain.endpoints, node_ids, _metadata, st.booleans())
-    cuts = st.builds(
+    values = several(
+        st.builds(Value, st.sampled_from("ab") | _texts, domain.revisions, st.binary(max_size=20), _words)
+    )
+    holds = st.none() | whole(
+        HoldNotice, domain.revisions, seconds, st.none() | cluster_ids, st.none() | domain.endpoints
+    )
+    cuts = whole(
         Cut.of,
         st.lists(st.builds(Removal, domain.endpoints, node_ids, st.booleans()), max_size=3),
         st.lists(members, max_size=3),
         st.lists(members, max_size=3),
+        st.just(()) | values,
     )
-    configurations = st.builds(
-        Configuration.of,
+    configurations = whole(
+        _configuration,
         cluster_ids,
         versions.map(lambda version: version or 1),
         st.lists(members, min_size=1, max_size=6, unique_by=lambda member: member.endpoint).filter(
             lambda members: any(member.votes for member in members)
         ),
         domain.k,
+        values,
+        st.dictionaries(domain.endpoints, node_ids, max_size=SEATED_VOTERS),
     )
     grounds = st.sampled_from(AlertReason)
-    position = (st.none() | cluster_ids, versions, _words, numbers, numbers, st.booleans())
+    position = (st.none() | cluster_ids, versions, _words, numbers, numbers, st.booleans(), st.booleans())
     facts = (
         several(
             st.builds(
@@ -133,9 +149,9 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
     standings = st.sampled_from(JoinStatus)
     names = domain.names
     return {
-        Probe: st.builds(Probe, me, node_ids, domain.sequences, *position, cluster_name=names),
-        ProbeAck: st.builds(ProbeAck, me, node_ids, domain.sequences, *position, cluster_name=names),
-        JoinRequest: st.builds(
+        Probe: whole(Probe, me, node_ids, domain.sequences, *position, cluster_name=names, hold=holds),
+        ProbeAck: whole(ProbeAck, me, node_ids, domain.sequences, *position, cluster_name=names, hold=holds),
+        JoinRequest: whole(
             JoinRequest,
             me,
             node_ids,
@@ -145,7 +161,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             st.booleans(),
             cluster_name=names,
         ),
-        JoinReply: st.builds(
+        JoinReply: whole(
             JoinReply,
             me,
             standings,
@@ -156,13 +172,16 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             st.none() | node_ids,
             numbers,
             observers,
+            recent=st.booleans(),
             cluster_name=names,
+            hold=holds,
+            remembers=st.booleans(),
             crowd=numbers,
         ),
-        ObserveRequest: st.builds(
+        ObserveRequest: whole(
             ObserveRequest, me, members, cluster_ids, versions, st.booleans(), cluster_name=names
         ),
-        Joiners: st.builds(
+        Joiners: whole(
             Joiners,
             me,
             cluster_ids,
@@ -171,28 +190,42 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             st.booleans(),
             st.booleans(),
         ),
-        Admitted: st.builds(Admitted, me, cluster_ids, versions),
-        JoinerUnreachable: st.builds(JoinerUnreachable, me, domain.endpoints, node_ids, grounds),
-        Restarted: st.builds(Restarted, me, node_ids),
-        Leaving: st.builds(Leaving, me, node_ids, cluster_ids, versions),
-        UpdateRequest: st.builds(UpdateRequest, me, members, cluster_ids, versions),
-        LeaseRequest: st.builds(LeaseRequest, me, cluster_ids, versions, _words, seconds),
-        LeaseQuery: st.builds(LeaseQuery, me, cluster_ids, versions, _words, seconds),
-        LeaseGrant: st.builds(
+        Admitted: whole(Admitted, me, cluster_ids, versions),
+        JoinerUnreachable: whole(JoinerUnreachable, me, domain.endpoints, node_ids, grounds),
+        Restarted: whole(Restarted, me, node_ids),
+        Leaving: whole(Leaving, me, node_ids, cluster_ids, versions),
+        UpdateRequest: whole(UpdateRequest, me, members, cluster_ids, versions),
+        LeaseRequest: whole(LeaseRequest, me, cluster_ids, versions, _words, seconds),
+        LeaseQuery: whole(LeaseQuery, me, cluster_ids, versions, _words, seconds),
+        LeaseGrant: whole(
             LeaseGrant, me, cluster_ids, versions, _words, st.booleans(), st.booleans(), seconds, _words
         ),
-        Lease: st.builds(Lease, me, cluster_ids, versions, _words, seconds, st.booleans()),
-        GossipBatch: st.builds(GossipBatch, me, cluster_ids, versions, *facts, collected=st.booleans()),
-        Decided: st.builds(Decided, me, cluster_ids, versions, digests, st.none() | cuts),
-        ConfigurationRequest: st.builds(
-            ConfigurationRequest, me, cluster_ids, st.none() | versions, node_ids
+        Lease: whole(Lease, me, cluster_ids, versions, _words, seconds, st.booleans(), st.booleans()),
+        GossipBatch: whole(
+            GossipBatch, me, cluster_ids, versions, *facts, writes=values, collected=st.booleans()
         ),
-        Cuts: st.builds(Cuts, me, cluster_ids, versions, several(cuts)),
-        Snapshot: st.builds(Snapshot, me, configurations, several(cluster_ids)),
-        NewClusterForced: st.builds(
+        Decided: whole(Decided, me, cluster_ids, versions, digests, st.none() | cuts),
+        ConfigurationRequest: whole(ConfigurationRequest, me, cluster_ids, st.none() | versions, node_ids),
+        Cuts: whole(Cuts, me, cluster_ids, versions, several(cuts)),
+        Snapshot: whole(Snapshot, me, configurations, several(cluster_ids)),
+        NewClusterForced: whole(
             NewClusterForced, me, cluster_ids, versions, configurations, several(cluster_ids)
         ),
     }
+
+
+def whole(build: Callable[..., Any], *positional: Strategy, **named: Strategy) -> Strategy:
+    """Like ``st.builds``, but fail if a parameter has no strategy: a new field would keep its default."""
+    parameters = signature(build)
+    missing = parameters.parameters.keys() - parameters.bind_partial(*positional, **named).arguments.keys()
+    assert not missing, f"{build.__qualname__} has no strategy for {sorted(missing)}"
+    return st.builds(build, *positional, **named)
+
+
+def _configuration(cluster_id, version, members, k, values, seats) -> Configuration:
+    taken = {member.endpoint for member in members}
+    seated = tuple(Member(endpoint, node_id) for endpoint, node_id in seats.items() if endpoint not in taken)
+    return Configuration.of(cluster_id, version, members, k, AgreedValues(values), seated)
 
 
 def several(items: Strategy) -> Strategy:

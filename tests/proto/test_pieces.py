@@ -58,7 +58,7 @@ def together(parts: list[Message]) -> GossipBatch:
     """What several batches of facts say."""
     fields: dict[str, Any] = {
         name: tuple(fact for part in parts for fact in getattr(part, name))
-        for name in ("alerts", "proposals", "prepares", "promises", "accepts", "votes")
+        for name in ("alerts", "proposals", "prepares", "promises", "accepts", "votes", "writes")
     }
     facts = [part for part in parts if isinstance(part, GossipBatch)]
     assert all(not part.complete for part in facts[:-1]), "only the last batch is the end of it"
