@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
@@ -73,6 +73,8 @@ class Context:
         """The time of the last input."""
         self.seeds: tuple[Endpoint, ...] = ()
         """The seeds as they were last looked up."""
+        self.has_discovery = False
+        """Whether the seeds can be looked up again, also when the last answer was empty."""
         self.started_alone = False
         """Whether this process was started without seeds, and is one for the others."""
         self.lag: TimerLag = TimerLag(settings.probe_timeout)
@@ -133,6 +135,10 @@ class Context:
         before, self.configuration = self.configuration, configuration
         self._known_peers.installed(before, configuration)
         return before
+
+    def set_seeds(self, seeds: Iterable[Endpoint]) -> None:
+        """Record the result of a lookup."""
+        self.seeds, self.has_discovery = tuple(dict.fromkeys(seeds)), True
 
     def is_known(self, endpoint: Endpoint) -> bool:
         """Return whether this is the address of a present or former member, or of a seed."""

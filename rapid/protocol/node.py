@@ -178,7 +178,8 @@ class Node:
         """Answer :class:`Discover` with the present addresses of the seeds."""
         self._context.now = now
         context, state = self._context, self._parts.state
-        before, context.seeds = context.seeds, tuple(dict.fromkeys(seeds))
+        before = context.seeds
+        context.set_seeds(seeds)
         if isinstance(state, Membership):
             if context.seeds != before:
                 self._parts.search.on_new_seeds(before, now)

@@ -38,7 +38,7 @@ MAX_REJOIN_BACKOFF = 60
 def start_join(parts: Parts, seeds: Sequence[Endpoint], now: float) -> None:
     """Begin to join through the seeds."""
     context = parts.context
-    context.seeds = tuple(dict.fromkeys(seeds))
+    context.set_seeds(seeds)
     deadline = now + context.settings.join_timeout
     attempt = parts.new_attempt(seeds, now, expected=context.options.bootstrap_expect, deadline=deadline)
     parts.state = Joining(attempt, JoinTimer(context.settings, now, rejoining=False))

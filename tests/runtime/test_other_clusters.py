@@ -11,6 +11,7 @@ import pytest
 import rapid
 from rapid import Change, Cluster, Evicted, OtherClusterFound, Settings, ViewGap
 from rapid.protocol.recovery.rivals import SETTLING_TIME
+from rapid.runtime.seeds import FAILED
 
 from .library_loop import until
 from .test_addresses import V4, free_port, member, until_all_agree
@@ -53,6 +54,27 @@ async def test_another_cluster_is_told_of_once() -> None:
             [event] = [event for event in events if isinstance(event, OtherClusterFound)]
             assert (event.cluster_id, event.size, event.merging) == (met.view.cluster_id, 2, False)
             assert own.view.size == 2
+
+
+async def test_a_restarted_seed_is_found_after_discovery_listed_nobody() -> None:
+    address = f"127.0.0.1:{free_port()}"
+    listed = [address]
+
+    async def provide() -> list[str]:
+        return listed
+
+    async with AsyncExitStack() as stack:
+        seed = await member(stack, address, provide)
+        others = [await member(stack, V4, provide) for _ in range(2)]
+        await until_all_agree([seed, *others])
+        cluster_id = seed.view.cluster_id
+        listed.clear()
+        await seed.leave()
+        await until(lambda: all(other.stats[FAILED] for other in others))
+        listed.append(address)
+        seed = await member(stack, address, provide)
+        await until_all_agree([seed, *others])
+        assert seed.view.cluster_id == cluster_id
 
 
 async def test_an_eviction_is_told_and_the_member_comes_back_as_another() -> None:

@@ -74,7 +74,7 @@ class Search:
         if now < self.due:
             return
         context, targets = self._context, self._targets(now)
-        if context.seeds and now >= self._looked_up_at + self._lookup_interval:
+        if context.has_discovery and now >= self._looked_up_at + self._lookup_interval:
             self._looked_up_at = now
             context.outbox.put(Discover())
         self._probe(targets)
@@ -102,7 +102,7 @@ class Search:
     def _pause(self, targets: list[Endpoint]) -> float:
         context, mine = self._context, self._context.configuration
         assert mine is not None, "only a member searches"
-        if not (targets or context.seeds or self.stragglers):
+        if not (targets or context.has_discovery or self.stragglers):
             return inf
         settings, index = context.settings, mine.index(context.me)
         is_scout = index is not None and index < SCOUTS

@@ -22,7 +22,8 @@ class Searcher:
         mine = configuration(size)
         self.context = new_context(mine.endpoints[place], Settings(**settings), Random(1), {})
         self.context.install(mine)
-        self.context.seeds = (*OUTSIDE[:missing], *mine.endpoints[:inside])
+        if missing or inside:
+            self.context.set_seeds((*OUTSIDE[:missing], *mine.endpoints[:inside]))
         self.context.lease.used = leases
         self.search = Search(self.context)
         self.search.schedule(0.0)
@@ -88,6 +89,15 @@ def test_without_seeds_or_after_its_end_it_never_wakes():
     searcher = Searcher()
     searcher.search.close()
     assert searcher.search.due == inf
+
+
+@pytest.mark.parametrize("earlier_seeds", [0, 1])
+def test_lookups_go_on_after_an_empty_answer(earlier_seeds):
+    """A restored voter has no earlier answer."""
+    searcher = Searcher(inside=earlier_seeds, leases=True)
+    searcher.context.set_seeds([])
+    searcher.search.schedule(0.0)
+    assert_gaps(searcher.run(300.0).lookups, 1.0, 2.0)
 
 
 def test_without_a_quorum_the_seeds_in_the_view_are_probed_as_well():
