@@ -249,11 +249,14 @@ class World:
         return host.endpoint
 
     def set_seeds(self, members: Addresses, seeds: Sequence[Address]) -> None:
-        """Set the seeds that the processes at these addresses get when they look them up next."""
+        """Set the seeds that the processes at these addresses get when they look them up next.
+
+        A process that was started without seeds never looks any up; only its successors get them.
+        """
         found = parse_endpoints("seeds", seeds)
         for host in self._population.select("members", members):
             host.seeds = found
-            if host.process is not None:
+            if host.process is not None and host.process.has_discovery:
                 host.process.seeds = found
 
     # -- processes

@@ -38,6 +38,13 @@ def seeds_are_searched_slowly(plant):
     plant.setattr(search.Search, "_pause", lambda self, targets: self._slow_pause())
 
 
+def an_empty_answer_ends_the_lookups(plant):
+    def set_seeds(self, seeds):
+        self.seeds, self.has_discovery = tuple(seeds), bool(seeds)
+
+    plant.setattr(Context, "set_seeds", set_seeds)
+
+
 def durable_voters_found_clusters(plant):
     plant.setattr(Context, "remembers", False)
 
@@ -67,7 +74,8 @@ def only_voters_are_keepers(plant):
     ("mutant", "kind", "found", "first"),
     [
         (an_outranked_cluster_goes_on, Reseeding, "one owner", 1),
-        (seeds_are_searched_slowly, Reseeding, "one owner", 0),
+        (seeds_are_searched_slowly, Reseeding, "one owner", 2),
+        (an_empty_answer_ends_the_lookups, Reseeding, "one owner", 9),
         (no_voter_keeps_its_seat, DurableVoters, "has not continued its cluster", 4),
         (a_restart_keeps_the_token, DurableVoters, "token", 2),
     ],

@@ -223,6 +223,20 @@ def test_seeds_that_moved_are_found_when_they_are_looked_up() -> None:
     world.expect_agreement(20.0)
 
 
+def test_a_process_that_started_without_seeds_gets_them_only_by_a_restart() -> None:
+    world = World(1)
+    world.add("m0:7400", seeds=[])
+    world.add("m1:7400", seeds=[])
+    world.start()
+    world.set_seeds("m0:7400", ["m1:7400"])
+    world.run(30.0)
+    assert not world.agreed()
+    assert world.processes_of("m0:7400")[-1].seeds == ()
+    world.crash("m0:7400")
+    world.start("m0:7400")
+    world.expect_agreement(20.0)
+
+
 def test_an_address_goes_to_another_service_with_other_seeds() -> None:
     world = cluster(4)
     world.crash("m3:7400")

@@ -245,7 +245,8 @@ class Executor:
             elif isinstance(output, Save):
                 process.host.disk = output.state
             elif isinstance(output, Discover):
-                node.discovered(process.seeds, process.clock(self._scheduler.now))
+                if process.has_discovery:
+                    node.discovered(process.seeds, process.clock(self._scheduler.now))
             elif isinstance(output, HealthCheckRequest):
                 self._check_health(process, output)
             elif isinstance(output, Notify):

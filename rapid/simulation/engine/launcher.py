@@ -67,7 +67,7 @@ class Launcher:
         host.process = process
         self._trace.counts["restarts" if len(host.processes) > 1 else "starts"] += 1
         self._trace.add_change("started", process)
-        process.seeds = seeds
+        process.seeds, process.has_discovery = seeds, bool(seeds)
         if host.disk is not None:
             node.restore(host.disk, clock)
             # the start's metadata differ from the stored ones, which requests an update

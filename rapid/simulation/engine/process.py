@@ -120,6 +120,7 @@ class Process:
         "ended_by",
         "evicted",
         "events",
+        "has_discovery",
         "inbox",
         "joining_id",
         "node",
@@ -154,6 +155,8 @@ class Process:
         self.service: int = host.service
         self.seeds: tuple[Endpoint, ...] = ()
         """The addresses through which it joins."""
+        self.has_discovery: bool = False
+        """Whether it was started with seeds, and so can look them up again."""
         self.alive: bool = True
         """Whether the process has not ended. A paused process is alive."""
         self.evicted: bool = False

@@ -15,9 +15,9 @@ from rapid.simulation.world import World
 class Reseeding(RandomWorld):
     """Members without state work on items while their seeds restart, alone or with other members.
 
-    There is one seed, which may have no seeds itself, or there are three. Meanwhile a member may hang, or a
-    partition may hide the restarted processes. :class:`OneOwner` checks the work. Named clusters must become
-    one again, and so must all that no fault has hidden from each other.
+    There is one seed, which may have no seeds itself, or there are three. Meanwhile a member may hang,
+    discovery may be empty, or a partition may hide the restarted processes. :class:`OneOwner` checks the
+    work. Named clusters must become one again, and so must all that no fault has hidden from each other.
     """
 
     stream = "reseeding"
@@ -35,8 +35,10 @@ class Reseeding(RandomWorld):
         self.was_hidden = False
 
     def add(self, address: Endpoint) -> Endpoint:
-        seeds = self.seeds if self.first_has_seeds or address != self.seeds[0] else ()
-        return self.world.add(address, seeds=seeds, cluster_name=self.name)
+        return self.world.add(address, seeds=self.seeds_of(address), cluster_name=self.name)
+
+    def seeds_of(self, address: Endpoint) -> list[Endpoint]:
+        return self.seeds if self.first_has_seeds or address != self.seeds[0] else []
 
     def course(self) -> None:
         rng, world = self.rng, self.world
@@ -96,10 +98,21 @@ class Reseeding(RandomWorld):
         self.was_hidden = True
         self.start(gone)
 
+    def restart_while_unlisted(self, gone: list[Endpoint]) -> None:
+        """Restart the seeds, which discovery lists only while they run."""
+        world = self.world
+        discovering = [member for member in self.members if self.seeds_of(member)]
+        world.set_seeds(discovering, ())
+        self.end(gone)
+        world.run(self.rng.choice((0.5, 8.0)))
+        world.set_seeds(discovering, self.seeds)
+        self.start(gone)
+
     def move_first_seed(self, gone: list[Endpoint]) -> None:
         """Replace the first seed at a new address, which discovery gives from now on."""
         world, old = self.world, self.seeds[0]
-        way = self.rng.choice(("ends", "loses its machine", "stays"))
+        # a process without seeds cannot learn the new address, so nothing would relate it to a later cluster
+        way = self.rng.choice(("ends", "loses its machine", *["stays"] * self.first_has_seeds))
         if way == "ends":
             self.end([old])
         elif way == "loses its machine":
@@ -114,5 +127,6 @@ RESEEDING: dict[str, Callable[[Reseeding, list[Endpoint]], None]] = {
     "seeds restart with others": Reseeding.restart,
     "seeds restart while a member hangs": Reseeding.restart_while_one_hangs,
     "seeds restart behind a partition": Reseeding.restart_behind_partition,
+    "seeds restart while discovery lists none": Reseeding.restart_while_unlisted,
     "the first seed moves": Reseeding.move_first_seed,
 }

@@ -88,6 +88,17 @@ def test_a_new_cluster_waits_for_members_that_find_it_late(seed):
 
 
 @SEEDS
+def test_the_only_seed_restarts_while_discovery_lists_nobody(seed):
+    service = Service(seed, 3)
+    world, members = service.begin()
+    world.set_seeds(members, [])
+    service.leave(members[:1])
+    world.set_seeds(members, service.seeds)
+    world.start(members[:1])
+    service.expect_the_old_cluster()
+
+
+@SEEDS
 @pytest.mark.parametrize("old_seed", ["leaves", "loses its machine", "stays"])
 def test_the_only_seed_is_replaced_at_a_new_address(seed, old_seed):
     service = Service(seed, 3)
