@@ -7,7 +7,9 @@ import inspect
 import json
 import pkgutil
 import warnings
+from contextlib import ExitStack
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -113,19 +115,26 @@ def test_a_lost_argument_of_the_library_is_found(monkeypatch):
     assert broken_signatures() == ["rapid:View.leader: role= is refused"]
 
 
-def test_a_lost_command_or_flag_is_found(monkeypatch):
-    monkeypatch.delitem(cli.COMMANDS, "leave")
+@pytest.fixture
+def drop():
+    """Remove keys during a test. ``monkeypatch.delitem`` would put them back at the end of their tables."""
+    with ExitStack() as stack:
+        yield lambda table, key: stack.enter_context(patch.dict(table)).pop(key)
+
+
+def test_a_lost_command_or_flag_is_found(drop, monkeypatch):
+    drop(cli.COMMANDS, "leave")
     monkeypatch.setattr("rapid.cli.certs.configure", lambda parser: None)
     assert {"rapid leave", "rapid certs --days VALUE"} <= set(lost("commands"))
 
 
-def test_a_lost_configuration_key_or_variable_is_found(monkeypatch):
-    monkeypatch.delitem(agent_config.AgentConfig.__dataclass_fields__, "seed_file")
+def test_a_lost_configuration_key_or_variable_is_found(drop):
+    drop(agent_config.AgentConfig.__dataclass_fields__, "seed_file")
     assert lost("configuration") == ["RAPID_SEED_FILE", "seed_file"]
 
 
-def test_a_lost_counter_or_metric_is_found(monkeypatch):
-    monkeypatch.delitem(counters.COUNTERS, "stalls")
+def test_a_lost_counter_or_metric_is_found(drop, monkeypatch):
+    drop(counters.COUNTERS, "stalls")
     monkeypatch.setattr(prometheus.ClusterCollector, "collect", lambda self: iter(()))
     assert lost("counters") == ["stalls"]
     assert {"opentelemetry counter rapid.stalls", "prometheus gauge rapid_ready{}"} <= set(lost("metrics"))
