@@ -73,7 +73,7 @@ class Context:
         """The time of the last input."""
         self.seeds: tuple[Endpoint, ...] = ()
         """The seeds as they were last looked up."""
-        self.has_discovery = False
+        self.has_discovery: bool = False
         """Whether the seeds can be looked up again, also when the last answer was empty."""
         self.started_alone = False
         """Whether this process was started without seeds, and is one for the others."""

@@ -81,6 +81,15 @@ def test_probes_name_their_target_their_number_and_the_position(number: tuple[in
     ]
 
 
+def test_any_lookup_shows_that_the_process_has_discovery() -> None:
+    context = context_of()
+    assert context.has_discovery is False
+    context.set_seeds([at(2), at(1), at(2)])
+    assert context.seeds == (at(2), at(1))
+    context.set_seeds([])
+    assert (context.seeds, context.has_discovery) == ((), True)
+
+
 def test_members_former_members_and_seeds_are_known() -> None:
     context = context_of()
     context.seeds = (at(7),)
