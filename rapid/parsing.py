@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import ip_address
 
+from rapid.durations import parse_seconds
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint
 
@@ -26,18 +27,6 @@ _INVISIBLE = "\ufeff\u200b\u2060\x1a"
 """A byte order mark, spaces without a width, and the end-of-file mark of DOS."""
 _QUOTES = ('""', "''", "\u201c\u201d", "\u2018\u2019")
 _TRUE, _FALSE = ("true", "yes", "on", "1", "t", "y"), ("false", "no", "off", "0", "f", "n")
-_UNITS = {
-    name: seconds
-    for names, seconds in (
-        ("us \u00b5s \u03bcs", "0.000001"),
-        ("ms msec millisecond milliseconds", "0.001"),
-        ("s sec secs second seconds", "1"),
-        ("m min mins minute minutes", "60"),
-        ("h hr hour hours", "3600"),
-    )
-    for name in names.split()
-}
-_AMOUNT = r"(\d+(?:\.\d*)?|\.\d+)\s*([^\W\d]+)\s*"
 
 
 def decode(data: bytes, *, strict: bool = True) -> str:
@@ -89,18 +78,7 @@ def parse_int(text: str) -> int:
 
 def parse_duration(text: str) -> float:
     """Return the seconds in ``1.5``, ``inf``, or amounts with units such as ``500ms`` and ``1m30s``."""
-    rest = unquote(text).lower()
-    with suppress(ValueError):
-        return float(rest)
-    from decimal import Decimal  # every member loads this module, and few parse durations
-
-    total, position = Decimal(0), 0
-    while (amount := re.compile(_AMOUNT).match(rest, position)) and amount[2] in _UNITS:
-        total, position = total + Decimal(amount[1]) * Decimal(_UNITS[amount[2]]), amount.end()
-    if not rest or position < len(rest):
-        hint = "; write a decimal point, not a comma" if re.search(r"\d,\d", rest) else ""
-        raise ValueError(f"{text!r}: expected a number of seconds, or a duration such as 500ms or 2m{hint}")
-    return float(total)
+    return parse_seconds(unquote(text))
 
 
 def split_list(text: str) -> list[str]:

@@ -14,16 +14,17 @@ PACKAGE = Path(__file__).parent.parent / "rapid"
 
 BELOW = {"overlay", "detection", "consensus", "protocol"}
 """The packages below the line: sans-IO."""
-PLAIN = {"errors", "settings", "arguments", "records"}
+PLAIN = {"errors", "settings", "arguments", "durations", "records"}
 """Values that every layer may use."""
 TOLD = {"views"}
 """The values that applications receive: as pure as the core."""
 ALLOWED = {
     "errors": set[str](),
     "counters": set[str](),
-    "arguments": {"errors"},
+    "durations": {"errors"},
+    "arguments": {"errors", "durations"},
     "records": set[str](),
-    "settings": {"errors", "arguments", "records"},
+    "settings": {"errors", "arguments", "durations", "records"},
     "overlay": PLAIN,
     "detection": PLAIN | {"overlay"},
     "consensus": PLAIN | {"overlay"},
@@ -34,7 +35,7 @@ ALLOWED = {
     "studies": PLAIN | BELOW | {"simulation"},
     "deprecated": PLAIN | BELOW,
     "log": set[str](),
-    "parsing": {"errors", "overlay"},
+    "parsing": {"errors", "durations", "overlay"},
     "transport": PLAIN | BELOW | {"deprecated", "proto", "log"},
     "runtime": PLAIN | BELOW | {"parsing", "views", "proto", "transport", "log"},
 }

@@ -24,7 +24,7 @@ def test_durations(text, seconds):
     assert parse_duration(text) == seconds
 
 
-@pytest.mark.parametrize("text", ["", "ms", "1m30", "1,5", "-1s", "1 s x", "1d"])
+@pytest.mark.parametrize("text", ["", "ms", "1m30", "1,5", "-1s", "1 s x", "1y"])
 def test_invalid_durations(text):
     with pytest.raises(ValueError, match="expected a number of seconds"):
         parse_duration(text)

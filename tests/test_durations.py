@@ -1,0 +1,52 @@
+"""One syntax of durations holds wherever a user gives one."""
+
+from datetime import timedelta
+
+import pytest
+
+from rapid import SettingsError
+from rapid.durations import to_seconds
+
+
+@pytest.mark.parametrize(
+    ("value", "seconds"),
+    [
+        (None, None),
+        (2, 2),
+        (-1.5, -1.5),
+        (timedelta(minutes=5), 300),
+        ("90", 90),
+        ("500ms", 0.5),
+        ("500MS", 0.5),
+        (" 5 Minutes\n", 300),
+        ("1h30m", 5400),
+        ("1d", 86400),
+        ("2 weeks", 14 * 86400),
+        ("inf", float("inf")),
+    ],
+)
+def test_forms_of_an_argument(value, seconds):
+    assert to_seconds("every", value) == seconds
+
+
+@pytest.mark.parametrize(
+    ("value", "cause"),
+    [
+        ("1M", "months or minutes"),
+        ("1 month", "no fixed length"),
+        ("1h30", "no unit"),
+        ("1,5s", "decimal point"),
+        ("1:30", "each part with its unit"),
+        ("PT5M", "write m for minutes"),
+        ("PT5S", "ISO 8601"),
+        ("-5m", "not negative"),
+        ("9" * 10**6 + "x", "too many"),
+        ("nan", "not a duration"),
+        (float("nan"), "not a duration"),
+        (b"5m", "not a duration"),
+    ],
+    ids=lambda value: repr(value)[:20],
+)
+def test_a_refusal_names_the_argument_and_the_cause(value, cause):
+    with pytest.raises(SettingsError, match=f"^every: .*{cause}"):
+        to_seconds("every", value)
