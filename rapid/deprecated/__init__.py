@@ -1,4 +1,4 @@
-"""The names of release 75c3bda that have a successor. No other module knows them.
+"""The names of release 0.0.1 that have a successor. No other module knows them.
 
 A module with such names ends with ``deprecated.install(__name__)``. Using one gives a ``DeprecationWarning``
 that names its successor. Type checkers see only the successors.

@@ -1,4 +1,4 @@
-"""Explains the one join that cannot work with release 75c3bda: that of a view larger than a frame.
+"""Explains the one join that cannot work with release 0.0.1: that of a view larger than a frame.
 
 That release sends frames of up to 4 MiB, and cannot read a view in pieces.
 """
@@ -11,7 +11,7 @@ from rapid.protocol.messages import JoinReply, JoinStatus, Message, Snapshot
 _REMEDY = f"set message_limit={4 * 1024 * 1024} in all newer members"
 
 FRAME_TOO_LARGE = (
-    f"it sent a frame above message_limit, as release 75c3bda does for a view above 64 KiB; {_REMEDY}"
+    f"it sent a frame above message_limit, as release 0.0.1 does for a view above 64 KiB; {_REMEDY}"
 )
 
 
@@ -23,7 +23,7 @@ def refuse_pieces(message: Message, receiver: Endpoint | None, attempt: int) -> 
     member = view.member(receiver)
     if member is None or member.node_id.level > 1:
         return None
-    detail = f"release 75c3bda cannot read a view this large from a newer one; upgrade it, or {_REMEDY}"
+    detail = f"release 0.0.1 cannot read a view this large from a newer one; upgrade it, or {_REMEDY}"
     return JoinReply(
         message.sender, JoinStatus.INCOMPATIBLE, view.cluster_id, view.version, detail=detail, attempt=attempt
     )

@@ -33,7 +33,7 @@ def run():
     """Raise SystemExit unless such a join fails with a remedy, in both directions, and the remedy works."""
     old, new = build_old(RELEASE), sys.executable
     for cluster, joiner in ((old, new), (new, old)):
-        for limit, expected in (("", ("75c3bda", "message_limit=4194304")), ("4194304", ("joined 7",))):
+        for limit, expected in (("", ("0.0.1", "message_limit=4194304")), ("4194304", ("joined 7",))):
             with (
                 _start(cluster, limit) as host,
                 _start(joiner, limit, host.stdout.readline().strip()) as guest,

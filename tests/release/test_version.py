@@ -7,6 +7,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
 import rapid
 from rapid.cli import main
@@ -33,13 +34,15 @@ def test_the_command_prints_the_version(capsys: pytest.CaptureFixture[str]) -> N
     assert capsys.readouterr().out == f"rapid {rapid.__version__}\n"
 
 
-def test_the_changelog_begins_with_unreleased_changes_and_this_version() -> None:
-    headings = list(tag.headings())
-    assert headings[:2] == ["Unreleased", rapid.__version__]
+def test_the_version_is_the_newest_release_or_a_development_version_after_it() -> None:
+    first, newest, *_ = tag.headings()
+    assert first == "Unreleased"
+    mine = Version(rapid.__version__)
+    assert mine > Version(newest) if mine.is_devrelease else mine == Version(newest)
 
 
-def test_the_citation_has_this_version() -> None:
-    assert tag.cited() == rapid.__version__
+def test_the_citation_has_the_newest_release() -> None:
+    assert tag.cited() == list(tag.headings())[1]
 
 
 @pytest.fixture
