@@ -1,22 +1,20 @@
-"""The clock of the protocol: it never goes backwards, and goes on while the machine is suspended."""
+"""The clocks of the running code's :mod:`~rapid.runtime.environment`."""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
-from functools import partial
+from rapid.runtime.environment import environment
 
 
-def _of_this_system() -> Callable[[], float]:
-    # on Linux CLOCK_MONOTONIC stands still during a suspension, on macOS time.monotonic() does
-    number = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
-    return time.monotonic if number is None else partial(time.clock_gettime, number)
+def clock() -> float:
+    """Return the protocol's time in seconds. It never goes backwards, and goes on during a suspension."""
+    return environment().clock()
 
 
-clock: Callable[[], float] = _of_this_system()
-"""Return the time in seconds."""
+def wall_clock_ns() -> int:
+    """Return the nanoseconds since the Unix epoch. This clock may be set at any time."""
+    return environment().wall_clock_ns()
 
 
 def wall_clock_origin() -> float:
-    """Return the time of :data:`clock` at which the wall clock read zero."""
-    return clock() - time.time()
+    """Return the time of :func:`clock` at which the wall clock read zero."""
+    return clock() - wall_clock_ns() / 1e9

@@ -28,7 +28,7 @@ from rapid.protocol.outputs import (
 )
 from rapid.runtime.advertise import AUTO, detect_address
 from rapid.runtime.clock import clock
-from rapid.runtime.loop_thread import loop_thread
+from rapid.runtime.environment import Environment, environment
 from rapid.runtime.options import Options
 from rapid.runtime.seeds import Discovery, lookup_timeout
 from rapid.transport.transport import Transport
@@ -50,7 +50,7 @@ def uncancellable_future() -> Future[Any]:
 
 
 class Core(Protocol):
-    """The interface of a node to its driver. ``now`` is in seconds of :data:`rapid.runtime.clock.clock`."""
+    """The interface of a node to its driver. ``now`` is in seconds of :func:`rapid.runtime.clock.clock`."""
 
     @property
     def node_id(self) -> NodeId: ...
@@ -136,7 +136,9 @@ class Driver:
         self._limit: asyncio.TimerHandle | None = None
         self._finished: Future[None] = uncancellable_future()
         self._bound: Future[Endpoint] = uncancellable_future()
-        self._loop_thread = loop_thread()
+        self.environment: Environment = environment()
+        """The clocks and the randomness of the process that the member belongs to."""
+        self._loop_thread = self.environment.library_loop()
         self._loop = self._loop_thread.enter(self._lost)
 
     def start(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
@@ -280,7 +282,7 @@ class Driver:
 
                 self._state_file = StateFile(options.state, options.cluster_name)
                 self.restored = self._state_file.load(me, options.settings.k, options.cluster_id)
-            self._core = self._make(me, random.Random(random.SystemRandom().getrandbits(128)))
+            self._core = self._make(me, random.Random(self.environment.random.getrandbits(128)))
             await transport.serve(me)
             self._bound.set_result(me)
             await self._stopping.wait()

@@ -15,6 +15,7 @@ from typing import Any
 
 from rapid.errors import StateError
 from rapid.log import log
+from rapid.runtime.environment import environment
 from rapid.runtime.foreign_logs import relayed
 
 _REST = 1.0
@@ -199,7 +200,7 @@ async def loaded(module: str) -> AsyncIterator[None]:
         else:
             done.set_result(None)
 
-    found = loop_thread()
+    found = environment().library_loop()
     found.enter(lost).call_soon_threadsafe(load)
     try:
         await asyncio.wrap_future(done)

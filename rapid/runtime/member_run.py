@@ -96,6 +96,7 @@ class MemberRun:
             return self._node
 
         self._driver = Driver(make, options, self._handle_event, self._handle_end)
+        self.environment = self._driver.environment
         self.call, self.call_later = self._driver.call, self._driver.call_later
         self.use_lease, self.release = self._driver.use_lease, self._driver.release
         self.lease = LeaseClient(self, feed, options.settings, idle=options.metadata.items() >= IDLE.items())
