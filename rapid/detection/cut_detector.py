@@ -20,9 +20,17 @@ from rapid.detection.subject_reports import (
 )
 from rapid.overlay import memory_size
 from rapid.overlay.agreed_values import Value
-from rapid.overlay.configuration import Configuration
+from rapid.overlay.configuration import Configuration, have_packed_offers
 from rapid.overlay.cut import Cut, Removal, described
-from rapid.overlay.member import RECOVERY_LEVEL, VALUES_LEVEL, VOTERS_LEVEL, Endpoint, Member, level_of
+from rapid.overlay.member import (
+    LEVEL_0_3,
+    RECOVERY_LEVEL,
+    VALUES_LEVEL,
+    VOTERS_LEVEL,
+    Endpoint,
+    Member,
+    level_of,
+)
 from rapid.overlay.steps import Computation, Work, portions
 
 JOINERS_LIMIT = 32 * 1024 * 1024
@@ -365,6 +373,10 @@ class CutDetector:
             joined = {at: one for at, one in joined.items() if level_of(one) >= VOTERS_LEVEL}
         if writes or self._configuration.values:
             joined = {at: one for at, one in joined.items() if level_of(one) >= VALUES_LEVEL}
+        older = [at for at, one in joined.items() if level_of(one) < LEVEL_0_3]
+        if older and (self._configuration.has_packed_offers or have_packed_offers(updated.values())):
+            for at in older:  # it could not read the view
+                del joined[at]
         if not (removed or joined or updated or writes):
             return None
         cut = yield from Cut.in_steps(removed, joined.values(), updated.values(), writes)

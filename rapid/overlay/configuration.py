@@ -15,7 +15,9 @@ from rapid.errors import ConfigurationError
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues, Value
 from rapid.overlay.cut import Cut, Removal, described
 from rapid.overlay.member import (
+    LEVEL_0_3,
     LEVEL_KEY,
+    PACKED_OFFERS,
     PROTOCOL_LEVEL,
     RECOVERY_LEVEL,
     VALUES_LEVEL,
@@ -167,6 +169,11 @@ class Configuration:
         """The highest protocol level that all members speak. Features of higher levels stay off."""
         return min(self.summarise(_find_level))
 
+    @cached_property
+    def has_packed_offers(self) -> bool:
+        """Whether a member exceeds the metadata that members below ``LEVEL_0_3`` accept."""
+        return any(self.summarise(have_packed_offers))
+
     def level_conflict(self, joiner: Member) -> str | None:
         """Return the reason why the joiner's protocol level prevents it from joining, or None."""
         if self.has_seat(joiner):
@@ -180,6 +187,11 @@ class Configuration:
             return (
                 f"it speaks level {joiner.node_id.level} of the protocol, and this cluster keeps schedules "
                 f"or placement plans, which needs level {VALUES_LEVEL}; install a newer version there"
+            )
+        if joiner.node_id.level < LEVEL_0_3 and self.has_packed_offers:
+            return (
+                f"it speaks level {joiner.node_id.level} of the protocol, and this cluster has members with "
+                f"very many blocks, which needs level {LEVEL_0_3}; install a newer version there"
             )
         if not joiner.votes and self.level < VOTERS_LEVEL:
             return (
@@ -510,6 +522,11 @@ def _describe(members: tuple[Member, ...]) -> bytes:
 
 def _find_level(members: tuple[Member, ...]) -> int:
     return min(map(level_of, members), default=PROTOCOL_LEVEL)
+
+
+def have_packed_offers(members: Iterable[Member]) -> bool:
+    """Return whether one of the members needs ``LEVEL_0_3`` for its offers."""
+    return any(PACKED_OFFERS in member.metadata for member in members)
 
 
 def _index_voters(members: tuple[Member, ...]) -> dict[Endpoint, int]:

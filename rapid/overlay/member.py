@@ -13,6 +13,11 @@ from rapid.errors import EndpointError, MetadataError, SettingsError
 from rapid.records import dataclass
 
 METADATA_LIMIT = 16 * 1024
+PACKED_OFFERS = "rapid.work.packed"
+"""The metadata key of offers that do not fit beside the rest. They have a limit of their own, and need
+``LEVEL_0_3``."""
+PACKED_LIMIT = 32 * 1024
+"""With ``METADATA_LIMIT`` it leaves a member small enough for one frame."""
 HOST_LIMIT = 255
 CLUSTER_NAME_LIMIT = 255
 """The maximum length of a cluster name, in bytes of UTF-8."""
@@ -98,7 +103,7 @@ def _is_ipv6(host: str) -> bool:
     return True
 
 
-PROTOCOL_LEVEL = 3
+PROTOCOL_LEVEL = 4
 """The level of the protocol that this version speaks."""
 VOTERS_LEVEL = 2
 """The first level with members that do not vote, and with updates."""
@@ -110,6 +115,8 @@ CONVERGECAST_LEVEL = 3
 """The first level at which large clusters collect alerts and votes along a tree."""
 RECOVERY_LEVEL = 3
 """The first level with seats, and with leases through members that do not vote."""
+LEVEL_0_3 = 4
+"""The first level with the features of version 0.3; docs/design.md lists them."""
 LEVEL_KEY = "rapid.level"
 """The metadata key in which an upgraded member states its level, since its state file keeps its node id."""
 _LEVEL_MARK = b"rpd\xfe"
@@ -230,7 +237,7 @@ class Member:
 def level_of(member: Member) -> int:
     """Return the highest protocol level that a member speaks."""
     level = member.node_id.level
-    if level < RECOVERY_LEVEL and LEVEL_KEY in member.metadata:
+    if level < PROTOCOL_LEVEL and LEVEL_KEY in member.metadata:
         stated = member.metadata[LEVEL_KEY]
         return int(stated) if stated.isascii() and stated.isdigit() and len(stated) <= 3 else level
     return level
@@ -273,6 +280,10 @@ def checked_metadata(metadata: Mapping[str, str]) -> Mapping[str, str]:
             raise MetadataError(
                 f"invalid metadata {key!r}: {value!r}: it cannot be encoded as UTF-8; take other characters"
             ) from None
+    if (packed := metadata.get(PACKED_OFFERS)) is not None:
+        if len(packed) > PACKED_LIMIT or not packed.isascii():
+            raise MetadataError(f"the blocks take {len(packed)} bytes, and the limit is {PACKED_LIMIT}")
+        size -= len(PACKED_OFFERS) + len(packed)
     if size > METADATA_LIMIT:
         raise MetadataError(
             f"the metadata take {size} bytes; take at most {METADATA_LIMIT}, and keep the rest elsewhere"

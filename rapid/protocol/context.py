@@ -13,7 +13,7 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.detection.timer_lag import TimerLag
 from rapid.errors import MetadataError
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import LEVEL_KEY, ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS, ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.known_peers import KnownPeers
@@ -160,7 +160,10 @@ class Context:
             )
             for member in (self.preferred, self.wanted or self.member)
         )
-        self.wanted, self.preferred = self._stating_level(replace(wanted, node_id=self.node_id)), preferred
+        self.wanted = self._stating_level(replace(wanted, node_id=self.node_id))
+        # the next cluster may have members that cannot read packed offers, so it gets them in an update
+        kept = {key: value for key, value in preferred.metadata.items() if key != PACKED_OFFERS}
+        self.preferred = replace(preferred, metadata=kept)
 
     # -- probes
 

@@ -12,7 +12,15 @@ from rapid.detection.monitor import CheckSubject, ProbeSubject, Step
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import RECOVERY_LEVEL, VOTERS_LEVEL, ClusterId, Endpoint, Member
+from rapid.overlay.member import (
+    LEVEL_0_3,
+    PACKED_OFFERS,
+    RECOVERY_LEVEL,
+    VOTERS_LEVEL,
+    ClusterId,
+    Endpoint,
+    Member,
+)
 from rapid.protocol.admission.join_handler import JoinHandler
 from rapid.protocol.catch_up import CatchUp
 from rapid.protocol.context import Context
@@ -364,7 +372,7 @@ class Membership:
             self._context.stats["late_update_requests"] += 1  # it asks again in each epoch
         elif wanted.endpoint != request.sender or not mine.includes(wanted):
             self._context.outbox.reject("update_of_other_process", request.sender)
-        elif mine.level < VOTERS_LEVEL:
+        elif mine.level < (LEVEL_0_3 if PACKED_OFFERS in wanted.metadata else VOTERS_LEVEL):
             self._context.stats["late_update_requests"] += 1  # a member of an older version has joined
         elif (rings := self.rings_of_wish(wanted.endpoint)) and (
             wanted != mine.member(wanted.endpoint) or mine.level >= RECOVERY_LEVEL

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, cast
 from rapid.arguments import require_bool, require_callable, require_flag, require_whole
 from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
 from rapid.errors import MetadataError, SettingsError
-from rapid.overlay.member import LEVEL_KEY
+from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS
 from rapid.protocol.lease.offers import OFFERS
 from rapid.protocol.options import NodeOptions
 from rapid.records import dataclass
@@ -52,7 +52,7 @@ class Options(NodeOptions):
         require_flag("rejoin", self.rejoin)
         require_flag("merge", self.merge)
         require_whole("bootstrap_expect", self.bootstrap_expect, 1, 10_000)
-        for key in (OFFERS, LEVEL_KEY):
+        for key in (OFFERS, PACKED_OFFERS, LEVEL_KEY):
             if key in self.metadata:
                 raise MetadataError(f"the metadata key {key!r} is reserved for the library; choose another")
         NodeOptions.__post_init__(self)

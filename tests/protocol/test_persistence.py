@@ -132,13 +132,19 @@ def test_a_changed_vote_overrides_the_stored_one():
     assert restarted(process, votes=False).node.wanted.votes is False
 
 
-def test_a_member_that_was_upgraded_in_place_states_its_level():
+@pytest.mark.parametrize("level", [2, 3])
+def test_a_member_that_was_upgraded_in_place_states_its_level(level):
     stored = state_of(3)
-    old = [replace(one, node_id=NodeId(one.node_id[:-1] + b"\x02")) for one in stored.configuration.members]
+    old = [
+        replace(one, node_id=NodeId(one.node_id[:-1] + bytes([level])))
+        for one in stored.configuration.members
+    ]
     mine = Configuration.of(HERE, 7, old, LAN.k)
     process = Process(durable=True)
     process.node.restore(stored._replace(member=mine.member(at(0)), configuration=mine), 0.0)
-    assert (level_of(process.node.member), is_durable(process.node.member)) == (2, False)
+    assert level_of(process.node.member) == level
+    assert level == 3 or not is_durable(process.node.member)
     process.node.update(0.0, metadata={"zone": "b"})
-    assert process.node.wanted.metadata == {LEVEL_KEY: "3", "zone": "b"}
-    assert (level_of(process.node.wanted), is_durable(process.node.wanted)) == (3, True)
+    assert process.node.wanted.metadata == {LEVEL_KEY: "4", "zone": "b"}
+    assert level_of(process.node.wanted) == 4
+    assert level == 3 or is_durable(process.node.wanted)

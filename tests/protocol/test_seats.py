@@ -7,7 +7,7 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import LEVEL_KEY, Member, NodeId
+from rapid.overlay.member import LEVEL_KEY, PROTOCOL_LEVEL, Member, NodeId
 from rapid.proto.codec import decode, encode
 from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import JoinRequest, JoinStatus, ObserveRequest, Probe, Snapshot
@@ -19,7 +19,7 @@ from tests.protocol.process import LAN, Process, decide
 from tests.protocol.situations import HERE, OTHER, answers, run
 
 
-def voter(number, level=3, durable=True, **fields):
+def voter(number, level=PROTOCOL_LEVEL, durable=True, **fields):
     return Member(at(number), NodeId.draw(Random(number), level, durable=durable), **fields)
 
 
