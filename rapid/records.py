@@ -23,7 +23,10 @@ def _decorate(cls: Any = None, /, **options: bool) -> Any:
     if cls is None:
         return partial(_decorate, **options)
     if not _is_handled(cls, options):
-        return dataclasses.dataclass(cls, **options)
+        cls = dataclasses.dataclass(cls, **options)
+        if options.get("frozen") and options.get("slots") and cls.__setstate__.__module__ == "dataclasses":
+            cls.__setstate__ = _set_state
+        return cls
     frozen, eq, has_repr = options.get("frozen", False), options.get("eq", True), options.get("repr", True)
     cls = dataclasses.dataclass(cls, **options | dict.fromkeys(("init", "repr", "eq", "frozen"), False))
     stated = cls.__dataclass_params__
@@ -120,9 +123,18 @@ def _get_state(self: Any) -> list[object]:
     return [getattr(self, field.name) for field in dataclasses.fields(self)]
 
 
-def _set_state(self: Any, state: list[object]) -> None:
-    for field, value in zip(dataclasses.fields(self), state, strict=False):
+def _set_state(self: Any, state: list[object] | dict[str, object]) -> None:
+    """Restore a pickle. An earlier release may have had no slots, or lacked the last fields."""
+    fields = dataclasses.fields(self)
+    if isinstance(state, dict):
+        state = [state[field.name] for field in fields if field.name in state]
+    for field, value in zip(fields, state, strict=False):
         object.__setattr__(self, field.name, value)
+    for field in fields[len(state) :]:
+        default = field.default if field.default_factory is MISSING else field.default_factory()
+        if default is MISSING:
+            raise TypeError(f"the pickle of a {type(self).__name__} lacks the field {field.name!r}")
+        object.__setattr__(self, field.name, default)
 
 
 def _generate(cls: Any, name: str) -> Any:

@@ -85,6 +85,11 @@ class Placed(Generic[Key]):
         self._table = table
         self._interval = max(interval, SERVER_INTERVAL) if is_url(self._location) else interval
 
+    def __setstate__(self, state: dict[str, object]) -> None:
+        vars(self).update(state)
+        if "_path" in state:  # a pickle of 0.1.0
+            self._location = str(vars(self).pop("_path"))
+
     async def __call__(self, view: View) -> Mapping[Key, str]:
         """Return the endpoint of each shard in this view. Waits until the view is placed.
 

@@ -1,4 +1,4 @@
-"""The names of release 0.0.1 that have a successor. No other module knows them.
+"""The names of earlier releases that have a successor. No other module knows them.
 
 A module with such names ends with ``deprecated.install(__name__)``. Using one gives a ``DeprecationWarning``
 that names its successor. Type checkers see only the successors.
@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import wraps
 from typing import Any
 
-from rapid.deprecated import names
+from rapid.deprecated import moved, names
 
 _PACKAGE = __name__.partition(".")[0]
 
@@ -34,7 +34,9 @@ def install(module_name: str) -> None:
             target.__init__ = _accept_arguments(target.__init__, name, arguments)  # type: ignore[misc]  # the class is patched on purpose
         else:
             namespace[name] = _accept_arguments(target, name, arguments)
-    if module_name == "rapid.cluster":
+    if module_name == "rapid":
+        moved.install(namespace)
+    elif module_name == "rapid.cluster":
         stats = namespace["Cluster"].stats
         namespace["Cluster"].stats = property(_return_counts(stats.fget), doc=stats.__doc__)
     elif module_name == "rapid.simulation":

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import field, fields, replace
+from dataclasses import KW_ONLY, InitVar, fields, replace
 from functools import cached_property, lru_cache, partial
+from typing import TYPE_CHECKING, Any
 
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues
 from rapid.overlay.cut import Removal
@@ -27,7 +28,16 @@ CHANGES_SHOWN = 6
 """How many joins, removals and updates the text of a change names. Of the others it gives the number."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
+class _Work:
+    """The part of a view that the work layer reads."""
+
+    offers: Mapping[Endpoint, tuple[Offer, ...]]
+    follows_offers: bool
+    values: AgreedValues
+
+
+@dataclass(frozen=True, init=False)
 class View:
     """The members of the cluster, as all of them agree, between two changes.
 
@@ -45,15 +55,53 @@ class View:
     """A hash of the cluster id, the version and the members, in hex."""
     members: tuple[Member, ...]
     """All members, in the order that is the same everywhere."""
-    offers: Mapping[Endpoint, tuple[Offer, ...]] = field(default_factory=dict, compare=False, kw_only=True)
-    """The blocks of exclusive work that members have entered, each with its ``kind`` and ``name``."""
-    follows_offers: bool = field(default=False, compare=False, kw_only=True)
-    """Whether items go only to members that offer their block. False while an older release is a member."""
-    _values: AgreedValues = field(default=NO_VALUES, compare=False, kw_only=True)
+    # Programs convert views with `asdict`, so the four fields above are all. `replace` still carries these
+    # over, because it reads each InitVar from the property of that name.
+    if not TYPE_CHECKING:
+        _: KW_ONLY
+        offers: InitVar[Any]
+        follows_offers: InitVar[Any]
+        _values: InitVar[Any]
+
+    def __init__(
+        self,
+        cluster_id: str,
+        version: int,
+        digest: str,
+        members: tuple[Member, ...],
+        *,
+        offers: Mapping[Endpoint, tuple[Offer, ...]] | None = None,
+        follows_offers: bool = False,
+        _values: AgreedValues = NO_VALUES,
+    ) -> None:
+        work = _Work({} if offers is None else offers, follows_offers, _values)
+        vars(self).update(cluster_id=cluster_id, version=version, digest=digest, members=members, _work=work)
+        self._work: _Work
+
+    @property
+    def offers(self) -> Mapping[Endpoint, tuple[Offer, ...]]:
+        """The blocks of exclusive work that members have entered, each with its ``kind`` and ``name``."""
+        return self._work.offers
+
+    @property
+    def follows_offers(self) -> bool:
+        """Whether items go only to members that offer their block. False while 0.1.0 is a member."""
+        return self._work.follows_offers
+
+    @property
+    def _values(self) -> AgreedValues:
+        return self._work.values
 
     def __getstate__(self) -> dict[str, object]:
-        # without the cached properties
-        return {one.name: getattr(self, one.name) for one in fields(self)}
+        # the arguments of the constructor, without the cached properties
+        names = [one.name for one in fields(self)] + ["offers", "follows_offers", "_values"]
+        return {name: getattr(self, name) for name in names}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        work = {name: state[name] for name in ("offers", "follows_offers", "_values") if name in state}
+        View.__init__(self, state["cluster_id"], state["version"], state["digest"], state["members"], **work)
+        # the fields of a subclass
+        vars(self).update({name: value for name, value in state.items() if name not in work})
 
     def __repr__(self) -> str:
         leader = self.leader()

@@ -1,4 +1,4 @@
-"""The names of 75c3bda work beside their successors, and warn at the line that uses them."""
+"""The names of 0.0.1 work beside their successors, and warn at the line that uses them."""
 
 import dataclasses
 import json
@@ -21,7 +21,7 @@ from rapid.integrations.opentelemetry import Instrumentation
 
 from .surface import python, running
 
-RECORDED = json.loads((Path(__file__).parent / "recorded" / "75c3bda" / "surface.json").read_text())
+RECORDED = json.loads((Path(__file__).parent / "recorded" / "0.0.1" / "surface.json").read_text())
 WITHOUT_SUCCESSOR = {
     "rapid.blocking:Changes.passed",
     "rapid.simulation:Life.between",

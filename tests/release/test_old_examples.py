@@ -1,4 +1,4 @@
-"""The examples in the pages of 75c3bda run as they were printed, on addresses of this machine."""
+"""The examples in the pages of 0.0.1 run as they were printed, on addresses of this machine."""
 
 import ast
 import asyncio
@@ -19,7 +19,7 @@ from rapid.agent.sources import configured
 
 pytestmark = pytest.mark.filterwarnings("ignore:.* is deprecated; use :DeprecationWarning")
 
-TEXT = (Path(__file__).parent / "recorded" / "75c3bda" / "examples.txt").read_text()
+TEXT = (Path(__file__).parent / "recorded" / "0.0.1" / "examples.txt").read_text()
 EXAMPLES: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
 """The examples by language and page."""
 for language, page, code in re.findall(r"^#### (\w+) (\S+):\d+\n(.*?)(?=^####|\Z)", TEXT, re.M | re.S):

@@ -18,10 +18,10 @@ from rapid.runtime.state_file import StateFile
 from .write_stored import POLICY, describe_state
 
 RECORDED = Path(__file__).parent / "recorded"
-STORED = json.loads((RECORDED / "a681279" / "stored.json").read_text())
+STORED = json.loads((RECORDED / "0.1.0" / "stored.json").read_text())
 
 
-def copied(name, folder, release="a681279"):
+def copied(name, folder, release="0.1.0"):
     return Path(shutil.copy(RECORDED / release / name, folder))
 
 
@@ -85,7 +85,7 @@ async def test_a_leader_continues_placement_tables_without_a_version(tmp_path):
     assert [await read(view) for view in (first, last, following)] == [*owners, owners[-1]]
 
 
-@pytest.mark.parametrize("release", [pytest.param("75c3bda", marks=pytest.mark.verify), "a681279"])
+@pytest.mark.parametrize("release", [pytest.param("0.0.1", marks=pytest.mark.verify), "0.1.0"])
 def test_benchmark_results_of_format_1_are_reported(release, tmp_path, capsys):
     path = copied("results.sqlite", tmp_path, release)
     before = rows(path)
@@ -99,7 +99,7 @@ def test_benchmark_results_of_format_1_are_reported(release, tmp_path, capsys):
 
 
 FIGURES = {
-    "75c3bda": ("0.078", "10.7", "105", "52.4", "0.891", "11.3", "137"),
-    "a681279": ("0.095", "11.0", "104", "46.3", "0.545", "7.99", "86"),
+    "0.0.1": ("0.078", "10.7", "105", "52.4", "0.891", "11.3", "137"),
+    "0.1.0": ("0.095", "11.0", "104", "46.3", "0.545", "7.99", "86"),
 }
 """From the report that each release made of its own file."""

@@ -20,7 +20,7 @@ from rapid.integrations import fastapi, prometheus
 
 from .surface import declared, python, running
 
-RECORDED = json.loads((Path(__file__).parent / "recorded" / "a681279" / "surface.json").read_text())
+RECORDED = json.loads((Path(__file__).parent / "recorded" / "0.1.0" / "surface.json").read_text())
 OBSERVERS = declared.KINDS | running.KINDS
 
 

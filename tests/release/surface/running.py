@@ -20,7 +20,7 @@ from rapid import cli
 
 DATA = {"metadata", "counts", "faults", "observers", "subjects", "/placement .members"}
 """Objects whose keys are data."""
-PLACEMENT = Path(__file__).parents[1] / "recorded" / "a681279" / "placement.sqlite"
+PLACEMENT = Path(__file__).parents[1] / "recorded" / "0.1.0" / "placement.sqlite"
 
 
 def keys(source, value, path=""):

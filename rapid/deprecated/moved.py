@@ -1,0 +1,82 @@
+"""Keeps the pickles of earlier releases loading.
+
+A pickle names each class by the module that defined it, so a module that has moved stays importable. Loading
+gives no warning: the owner of a stored pickle has nothing to correct.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import fields
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import Any
+
+from rapid.deprecated import names
+
+MODULES = {
+    "rapid.detection.judge": "rapid.detection.failure_detector",
+    "rapid.events": "rapid.protocol.events",
+    "rapid.leadership": "rapid.work.singleton",
+    "rapid.leading": "rapid.work.singleton",
+    "rapid.member_status": "rapid.views.status",
+    "rapid.placed": "rapid.declarative.placed",
+    "rapid.placement": "rapid.views.hashing",
+    "rapid.ring_changes": "rapid.views.ring_changes",
+    "rapid.runtime.discovery": "rapid.runtime.seeds",
+    "rapid.runtime.tls": "rapid.transport.tls",
+    "rapid.sharding": "rapid.work.shards",
+    "rapid.token": "rapid.views.token",
+    "rapid.view": "rapid.views.view",
+}
+"""Each former module that defined a public class or function, with its successor."""
+
+_FIRST_SETTINGS = """
+    k h l probe_interval probe_timeout probe_retry window failures batch_quiet batch_limit join_quiet
+    gossip_interval everyone_limit fallback_delay fallback_stagger reinforcement_timeout quorum_timeout
+    join_attempt join_retry join_timeout found_delay outreach_interval leave_timeout history message_limit
+    queue_limit
+"""
+"""The fields of ``Settings`` in 0.0.1, whose pickles hold only the values, in this order."""
+_FIRST_STATES = {"member": "healthy", "quorum lost": "quorum_lost"}
+
+
+class _Forwarder:
+    """An import finder and loader for the former modules. It is asked only when no file is found."""
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        return ModuleSpec(name, self) if name in MODULES else None  # type: ignore[arg-type]  # importlib.abc is slow to import
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        successor = vars(import_module(MODULES[module.__name__]))
+        public = {name: value for name, value in successor.items() if not name.startswith("_")}
+        renamed = {old: new.partition(":")[2] for old, new in names.GLOBALS["rapid"].items()}
+        vars(module).update(public, **{old: public[new] for old, new in renamed.items() if new in public})
+
+
+def install(package: Mapping[str, Any]) -> None:
+    """Forward the former modules, and let the package's classes read the values of 0.0.1."""
+    sys.meta_path.append(_Forwarder())
+    package["Settings"].__setstate__ = _accept_first_settings(package["Settings"].__setstate__)
+    package["MemberState"]._missing_ = classmethod(_find_first_state)
+
+
+def _accept_first_settings(set_state: Callable[[Any, Any], None]) -> Callable[[Any, Any], None]:
+    def accept(self: Any, state: Any) -> None:
+        first = _FIRST_SETTINGS.split()
+        if len(state) == len(first):
+            given = {names.SETTINGS.get(name, name): value for name, value in zip(first, state, strict=True)}
+            settings = type(self)(**given)
+            state = [getattr(settings, field.name) for field in fields(settings)]
+        set_state(self, state)
+
+    return accept
+
+
+def _find_first_state(cls: Any, value: object) -> Any:
+    return cls(_FIRST_STATES[value]) if isinstance(value, str) and value in _FIRST_STATES else None

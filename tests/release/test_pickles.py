@@ -1,0 +1,80 @@
+"""Values that a release pickled load, and values convert to JSON as they did in 0.1.0."""
+
+import base64
+import copy
+import dataclasses
+import json
+import pickle
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from fastapi.encoders import jsonable_encoder
+
+import rapid
+
+from .write_pickles import collect_live_values, describe
+
+RECORDED = Path(__file__).parent / "recorded"
+PICKLES = {file.parent.name: json.loads(file.read_text()) for file in sorted(RECORDED.glob("*/pickles.json"))}
+RENAMED_STATES = {"member": "healthy", "quorum lost": "quorum_lost"}
+
+
+def load(release, name):
+    return pickle.loads(base64.b64decode(PICKLES[release][name]["pickle"]))
+
+
+def test_each_release_has_pickles():
+    assert set(PICKLES) == {folder.name for folder in RECORDED.iterdir()}
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+@pytest.mark.parametrize("release", PICKLES)
+def test_a_pickle_of_a_release_loads_whole(release):
+    for name, entry in PICKLES[release].items():
+        value, expected = load(release, name), entry["value"]
+        if name.startswith("State."):
+            expected = RENAMED_STATES.get(expected, expected)
+        assert describe(value, expected) == expected, name
+        # the fields that were added since are there too
+        assert describe(pickle.loads(pickle.dumps(value))) == describe(value), name
+
+
+def test_a_pickle_loads_in_a_process_that_has_not_imported_the_library():
+    program = "import base64, pickle, sys; print(pickle.loads(base64.b64decode(sys.argv[1])).version)"
+    command = [sys.executable, "-W", "error", "-c", program, PICKLES["0.1.0"]["FencingToken"]["pickle"]]
+    assert subprocess.run(command, capture_output=True, text=True, check=True).stdout == "7\n"
+
+
+def test_a_pickled_view_keeps_its_offers_and_values():
+    view = load("0.2.0", "View")
+    for each in (view, copy.deepcopy(view), dataclasses.replace(view, version=99)):
+        assert each.follows_offers
+        assert each.offering("shards").size == 1
+        assert [value.revision > 0 for value in each._values] == [True]
+    older = load("0.1.0", "View")
+    assert older.offering("shards") == older
+
+
+async def test_a_pickled_reader_of_placements_reads(tmp_path, monkeypatch):
+    shutil.copy(RECORDED / "0.1.0" / "placement.sqlite", tmp_path)
+    monkeypatch.chdir(tmp_path)
+    placed = json.loads((RECORDED / "0.1.0" / "stored.json").read_text())["placement.sqlite"][-1]
+    view = rapid.View(placed["view"]["cluster_id"], placed["view"]["version"], "", ())
+    for release in ("0.1.0", "0.2.0"):
+        assert await load(release, "Placed")(view) == placed["owners"]
+
+
+async def test_values_convert_to_json_while_blocks_run_and_values_are_stored():
+    values = await collect_live_values()
+    view = values["View"]
+    assert view.offers
+    assert view._values
+    assert list(dataclasses.asdict(view)) == list(PICKLES["0.1.0"]["View"]["value"])
+    assert rapid.View(*(getattr(view, field.name) for field in dataclasses.fields(view))) == view
+    for value in (view.token, *filter(dataclasses.is_dataclass, values.values())):
+        assert json.loads(json.dumps(dataclasses.asdict(value), default=str))
+    for name in ("View", "ViewChange", "ViewGap", "MemberStatus"):
+        assert json.dumps(jsonable_encoder(values[name], custom_encoder={bytes: bytes.hex}))

@@ -1,0 +1,139 @@
+"""Have a release pickle one of each public value, into the JSON file that the argument names.
+
+    cd RELEASE && rapid certs . --host localhost
+    PYTHONPATH=. python -P CHECKOUT/tests/release/write_pickles.py OUTPUT.json
+
+Each pickle is stored with the attributes that the release itself read from the value.
+"""
+
+import asyncio
+import base64
+import dataclasses
+import json
+import pickle
+import sys
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import rapid
+
+KEYS = [f"key-{number}" for number in range(8)]
+
+
+def describe(value, like=None):
+    """Return a value as JSON. ``like`` is an earlier description, and limits the attributes to its own."""
+    if isinstance(value, type) or (callable(value) and hasattr(value, "__name__")):
+        return "code"
+    if isinstance(value, BaseException):
+        return {"text": str(value)} | {
+            name: repr(getattr(value, name)) for name in like_of(like, vars(value))
+        }
+    if isinstance(value, rapid.HashRing):
+        return [str(value.owner(key).endpoint) for key in KEYS]
+    if dataclasses.is_dataclass(value):
+        names = like_of(like, [field.name for field in dataclasses.fields(value)])
+        return {name: describe(getattr(value, name), like and like[name]) for name in names}
+    if isinstance(value, dict):
+        return {str(key): describe(one, like and like[str(key)]) for key, one in value.items()}
+    if isinstance(value, tuple | list):
+        # a named tuple may have gained fields at its end
+        value = value[: len(like)] if like and hasattr(value, "_fields") else value
+        return [describe(one, like and like[at]) for at, one in enumerate(value)]
+    return "object" if type(value).__name__ == "Placed" else str(value)
+
+
+def like_of(like, names):
+    return [name for name in (like or names) if not name.startswith("_") and name != "text"]
+
+
+async def collect_live_values():
+    """Return the values of a running cluster, with a block entered and a value stored where it can."""
+    async with AsyncExitStack() as stack:
+        options = {"settings": rapid.Settings.local(), "metadata": {"zone": "größer"}}
+        first = await stack.enter_async_context(rapid.Cluster("127.0.0.1:0", **options))
+        before = first.view
+        await stack.enter_async_context(rapid.Cluster("127.0.0.1:0", seeds=[first.endpoint], **options))
+        await first.wait_for(size=2)
+        await stack.enter_async_context(rapid.shards(first, KEYS, lambda *_: asyncio.Event().wait()))
+        found = {}
+        if hasattr(rapid, "schedule"):
+            ticked = asyncio.Event()
+
+            async def tick(*_):
+                ticked.set()
+
+            await stack.enter_async_context(rapid.schedule(first, tick, every=1, name="report"))
+            await ticked.wait()
+            found["WorkStatus"] = first.work[0]
+        view = first.view
+        return found | {
+            "View": view,
+            "Member": view.members[0],
+            "ViewChange": view.since(before),
+            "ViewGap": rapid.ViewGap(view, 2),
+            "MemberStatus": first.status,
+            "HashRing": view.ring(replicas=2),
+            "RingChange": rapid.RingChange(view, view.ring(), before.ring(), ("a",), ("b",)),
+        }
+
+
+def collect_values():
+    import rapid.discovery
+
+    cluster_id, endpoint, node_id = "ab" * 16, rapid.Endpoint("10.0.0.1", 7400), rapid.NodeId(b"n" * 16)
+    arguments = {
+        "FencingToken": (cluster_id, 7),
+        "Endpoint": endpoint,
+        "NodeId": (node_id,),
+        "ClusterId": (b"c" * 16,),
+        "Removal": (endpoint, node_id, True),
+        "Evicted": (cluster_id, 7, True),
+        "QuorumLost": (7,),
+        "QuorumRestored": (8,),
+        "RejoinDelayed": (2.5, "no seed answers"),
+        "RejoinFailed": ("no seed answers",),
+        "SettingsError": ("k", "too small"),
+        "TLSError": ("ca", "no such file"),
+        "MissingExtraError": ("rapid.agent", "agent", "aiohttp"),
+        **dict.fromkeys(("OtherCluster", "OtherClusterFound"), (endpoint, cluster_id, 3, False)),
+        **dict.fromkeys(("Windowed", "WindowedDetector"), (12, 5)),
+        **dict.fromkeys(("Consecutive", "ConsecutiveDetector"), (5,)),
+        **dict.fromkeys(("PhiAccrual", "PhiAccrualDetector"), (9.0,)),
+    }
+    found = {}
+    for name in rapid.__all__:
+        value = getattr(rapid, name)
+        if callable(value) and hasattr(value, "__qualname__"):
+            found[f"rapid.{name}"] = value
+        if name in arguments:
+            found[name] = value(*arguments[name])
+        elif isinstance(value, type) and issubclass(value, Exception):
+            found[name] = value("a reason")
+    found["Settings"] = dataclasses.replace(rapid.Settings.local(), join_timeout=77.0, queue_limit=12345678)
+    found["rapid.discovery.static"] = rapid.discovery.static
+    found["TLS"] = rapid.TLS(ca="ca.pem", certificate="member-localhost.pem", key="member-localhost.key")
+    if not hasattr(rapid, "shards"):
+        # a member of 0.0.1 cannot be pickled, and so no view can
+        from rapid.standing import Standing, State
+
+        return (
+            found | {"Standing": Standing(State.JOINING, None)} | {f"State.{one.name}": one for one in State}
+        )
+    from rapid import declarative
+
+    move = declarative.Move("shards", ("s1",), "controllable__member", None, "10.0.0.1:7400", "capacity")
+    found["Plan"] = declarative.Plan((move,), (declarative.Objective("fewest_moves", 3, 3),))
+    found["Infeasible"] = declarative.Infeasible(("capacity",), True)
+    found["PolicyError"] = declarative.PolicyError("unknown column", 2, 5, "capacity")
+    found["Placed"] = declarative.Placed("placement.sqlite", "shards")
+    return found | asyncio.run(collect_live_values())
+
+
+if __name__ == "__main__":
+    print("pickling with", Path(rapid.__file__).parent)
+    recorded = {
+        name: {"pickle": base64.b64encode(pickle.dumps(value)).decode(), "value": describe(value)}
+        for name, value in collect_values().items()
+    }
+    lines = [f"{json.dumps(name)}: {json.dumps(entry)}" for name, entry in recorded.items()]
+    Path(sys.argv[1]).write_text("{\n" + ",\n".join(lines) + "\n}\n")
