@@ -16,11 +16,12 @@ from typing import TYPE_CHECKING
 from rapid.agent.address import ADMIN
 from rapid.agent.printable import printable
 from rapid.agent.reports import Report
-from rapid.agent.sources import configured, written_in
+from rapid.agent.sources import configured, print_warning, written_in
 from rapid.cli import agent
+from rapid.cli.pairs import duration
+from rapid.command.shard_list import parse_shards
 from rapid.errors import EndpointError, MetadataError, RapidError, SettingsError
 from rapid.log import configured_by
-from rapid.parsing import parse_duration
 
 if TYPE_CHECKING:
     from rapid.agent.service import AgentService
@@ -28,8 +29,6 @@ if TYPE_CHECKING:
 
 STOPPING = ("SIGTERM", "SIGINT")
 PASSED_ON = ("SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
-SHARDS_LIMIT = 4096
-"""The most shards; each takes two processes on its owner."""
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
@@ -49,8 +48,9 @@ def configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--shards",
         type=_parse_shards,
-        metavar="N|NAME,...",
-        help="run the command once for each shard, named in RAPID_SHARD: 0 to N-1, or these names",
+        metavar="N|NAME,...|FIRST-LAST",
+        help="run the command once for each shard, named in RAPID_SHARD: 0 to N-1, these names, or"
+        " this range",
     )
     parser.add_argument(
         "--grace",
@@ -74,20 +74,15 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _parse_shards(text: str) -> list[str] | int:
-    names = [name.strip() for name in text.split(",") if name.strip()]
-    is_count = "," not in text and text.strip().lstrip("+-").isdecimal()
-    count = int(text) if is_count else len(names)
-    if not 1 <= count <= SHARDS_LIMIT:
-        raise argparse.ArgumentTypeError(f"{count} shards: expected 1 to {SHARDS_LIMIT}")
-    if len(set(names)) < len(names):
-        raise argparse.ArgumentTypeError(f"{text!r} names a shard twice")
-    return count if is_count else names
+    try:
+        return parse_shards(text, print_warning)
+    except ValueError as problem:
+        raise argparse.ArgumentTypeError(str(problem)) from None
 
 
 def _parse_grace(text: str) -> float:
-    with suppress(ValueError):
-        if 0 <= (seconds := parse_duration(text)) <= 3000:
-            return seconds
+    if 0 <= (seconds := duration(text)) <= 3000:
+        return seconds
     raise argparse.ArgumentTypeError(f"{text!r}: expected 0 to 3000 seconds, such as 30 or 2m")
 
 
@@ -110,6 +105,8 @@ def run(args: argparse.Namespace) -> int:
         return _fail(f"cannot start {command[0]!r}: {os.strerror(number)}", start_failure_status(number))
     configured_by(agent._configure_log, agent.LOWEST)
     joined = asyncio.Event()
+    # as under nohup; the command inherits this, and still receives the signal if it installs a handler
+    ignored = [number for number in _numbers(PASSED_ON) if signal.getsignal(number) is signal.SIG_IGN]
 
     def report(event: Report) -> None:
         if event["event"] == "listening":
@@ -128,27 +125,30 @@ def run(args: argparse.Namespace) -> int:
     try:
         service = AgentService(configuration, report)
         runner = CommandRunner(
-            service._cluster, args.name, args.shards, command, environment, args.grace, _say
+            service._cluster, args.name, args.shards, command, environment, args.grace, _say, ignored
         )
     except (EndpointError, MetadataError, SettingsError) as problem:
         source = written_in(problem, arguments, args.config)
         return _fail(f"{problem} ({source})" if source else problem, 2)
     try:
-        return asyncio.run(_serve(service, runner, joined))
+        return asyncio.run(_serve(service, runner, joined, ignored))
     except RapidError as problem:
         return _fail(problem, 1)
 
 
-async def _serve(service: AgentService, runner: CommandRunner, joined: asyncio.Event) -> int:
+async def _serve(
+    service: AgentService, runner: CommandRunner, joined: asyncio.Event, ignored: list[int]
+) -> int:
     """Run the member, and the commands from its first view on. They end before it leaves."""
     member = asyncio.create_task(service.run())
     try:
-        _handle_signals(PASSED_ON, runner.send_signal)
+        # the agent ends its join at SIGHUP unless it finds that signal ignored
+        _handle_signals([each for each in _numbers(PASSED_ON) if each not in ignored], runner.send_signal)
         await _wait_for_either(member, joined)
         if not member.done():
             # until here the agent's own handlers have ended the join at a signal
-            _handle_signals(PASSED_ON, runner.send_signal)
-            _handle_signals(STOPPING, runner.stop)
+            _handle_signals(_numbers(PASSED_ON), runner.send_signal)
+            _handle_signals(_numbers(STOPPING), runner.stop)
             async with runner.block:
                 await _wait_for_either(member, runner.finished)
     finally:
@@ -157,8 +157,12 @@ async def _serve(service: AgentService, runner: CommandRunner, joined: asyncio.E
     return runner.status if member.cancelled() else member.result()
 
 
-def _handle_signals(names: tuple[str, ...], handle: Callable[[int], None]) -> None:
-    for number in (signal.Signals[name] for name in names):
+def _numbers(names: tuple[str, ...]) -> list[int]:
+    return [signal.Signals[name] for name in names]
+
+
+def _handle_signals(numbers: list[int], handle: Callable[[int], None]) -> None:
+    for number in numbers:
         asyncio.get_running_loop().add_signal_handler(number, handle, number)
 
 

@@ -15,16 +15,19 @@ import signal
 import socket
 import subprocess
 import sys
+from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from math import inf
 from pathlib import Path
 from typing import Any
 
+from rapid.command.supervisor_signals import SupervisorSignals, read_parent
 from rapid.runtime.clock import clock
 
 LONGEST_WAIT = 0.05
 """Seconds between two readings of the clock, which also counts the time that the machine is suspended."""
+RELAY_DELAY = 0.1
+"""Seconds that a relayed signal waits: systemd signals the main process first, and then all others."""
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 IS_LINUX = sys.platform == "linux"
 
@@ -39,6 +42,9 @@ class Guard:
         self._terminate_at = self._kill_at = -inf
         self._grace_ends = inf
         self._child: subprocess.Popen[bytes] | None = None
+        self._supervisor = SupervisorSignals()
+        self._relays: list[tuple[float, int]] = []
+        """The signals that are still to be sent, each with its time."""
 
     def run(self) -> None:
         wakeup = _wake_at_signals()
@@ -48,8 +54,12 @@ class Guard:
         if self._grace_ends < inf or clock() >= self._terminate_at:
             self._report(expired=True)
             return
+        for number in self._order["ignored"]:
+            signal.signal(number, signal.SIG_IGN)
         try:
-            self._child = child = _spawn(self._order["command"], self._order["environment"])
+            self._child = child = _spawn(
+                self._order["command"], self._order["environment"], self._supervisor.unblock
+            )
         except OSError as error:
             self._report(errno=error.errno)
             return
@@ -59,10 +69,12 @@ class Guard:
             if self._grace_ends == inf and now >= self._terminate_at:
                 self._report(expired=True)
                 self._stop(signal.SIGTERM)
+            self._send_due_signals()
             kill_at = min(self._kill_at, self._grace_ends)
             if now >= kill_at:
                 self._kill()
-            due = min((at for at in (self._terminate_at, kill_at) if at > now), default=inf)
+            times = (self._terminate_at, kill_at, *(at for at, _ in self._relays))
+            due = min((at for at in times if at > now), default=inf)
             self._receive(min(due - now, LONGEST_WAIT), wakeup)
 
     def _receive(self, timeout: float, wakeup: int) -> None:
@@ -91,17 +103,28 @@ class Guard:
                 self._order = message
             case {"terminate_at": terminate_at, "kill_at": kill_at}:
                 self._terminate_at, self._kill_at = terminate_at, kill_at
+            case {"signal": signal.SIGKILL}:
+                self._signal(signal.SIGKILL)
             case {"signal": number}:
-                self._signal(number)
-            case {"stop": number}:
-                self._stop(number)
+                self._relays.append((clock() + RELAY_DELAY, number))
+            case {"stop": number, "relayed": relayed}:
+                self._stop(number, RELAY_DELAY if relayed else 0.0)
 
-    def _stop(self, number: int) -> None:
+    def _stop(self, number: int, delay: float = 0.0) -> None:
         """Ask the command to end, once, and start its grace period."""
         if self._grace_ends == inf:
-            self._grace_ends = clock() + self._order.get("grace", 0.0)
-            self._signal(number)
-            self._signal(signal.SIGCONT)  # a stopped process handles no signal
+            at = min(clock() + delay, max(clock(), self._terminate_at))
+            self._grace_ends = at + self._order.get("grace", 0.0)
+            self._relays += [(at, number), (at, signal.SIGCONT)]  # a stopped process handles no signal
+
+    def _send_due_signals(self) -> None:
+        """Send each signal whose time has come, unless the command has it from the supervisor already."""
+        self._supervisor.collect()
+        now = clock()
+        for at, number in self._relays:
+            if at <= now and not self._supervisor.take(number):
+                self._signal(number)
+        self._relays = [relay for relay in self._relays if relay[0] > now]
 
     def _signal(self, number: int) -> bool:
         """Signal the command's process group, and return whether it exists."""
@@ -144,17 +167,17 @@ class Guard:
 
 
 def _wake_at_signals() -> int:
-    """Survive the signals that a supervisor sends to all processes; return a descriptor that they wake."""
+    """Return a descriptor that becomes readable when a child ends."""
     readable, writable = os.pipe()
     os.set_blocking(writable, False)
     signal.set_wakeup_fd(writable, warn_on_full_buffer=False)
-    for name in ("CHLD", "TERM", "INT", "HUP", "QUIT", "USR1", "USR2"):
-        # a handler, because the command would inherit SIG_IGN
-        signal.signal(signal.Signals[f"SIG{name}"], lambda *_: None)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
     return readable
 
 
-def _spawn(command: list[str], environment: dict[str, str]) -> subprocess.Popen[bytes]:
+def _spawn(
+    command: list[str], environment: dict[str, str], unblock: Callable[[], None]
+) -> subprocess.Popen[bytes]:
     """Start the command in a process group of its own. On Linux it cannot outlive the guard."""
     if not IS_LINUX:
         return subprocess.Popen(command, env=environment, process_group=0)
@@ -162,6 +185,11 @@ def _spawn(command: list[str], environment: dict[str, str]) -> subprocess.Popen[
 
     prctl = ctypes.CDLL(None).prctl
     prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+
+    def prepare() -> None:
+        prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)
+        unblock()
+
     # only the guard holds the writing end; when that closes, the kernel sends SIGKILL to the whole group
     tripwire, _ = os.pipe()
     child = subprocess.Popen(
@@ -169,7 +197,7 @@ def _spawn(command: list[str], environment: dict[str, str]) -> subprocess.Popen[
         env=environment,
         process_group=0,
         pass_fds=[tripwire],
-        preexec_fn=partial(prctl, PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0),
+        preexec_fn=prepare,
     )
     with suppress(OSError):  # the group may have ended already
         fcntl.fcntl(tripwire, fcntl.F_SETOWN, -child.pid)
@@ -182,8 +210,8 @@ def _list_children() -> list[int]:
     """Return the children of this process, where the system lists them in /proc."""
     children = []
     for path in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError, IndexError):
-            if int((path / "stat").read_bytes().rpartition(b")")[2].split()[1]) == os.getpid():
+        with suppress(OSError):
+            if read_parent(path) == os.getpid():
                 children.append(int(path.name))
     return children
 

@@ -31,6 +31,7 @@ class GuardedCommand:
         lease: The duration of a lease, in seconds.
         grace: Seconds between the request to stop and SIGKILL, if the lease lasts that long.
         started: Called with the process id of the command.
+        ignored: The signals that the command ignores at its start.
     """
 
     def __init__(
@@ -40,6 +41,7 @@ class GuardedCommand:
         lease: float,
         grace: float,
         started: Callable[[int], None],
+        ignored: Sequence[int] = (),
     ) -> None:
         self.ended = asyncio.Event()
         """Set once the command and all its processes have ended."""
@@ -66,7 +68,7 @@ class GuardedCommand:
         self._socket.settimeout(SEND_TIMEOUT)
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(self._socket, self._receive)
-        self._send(command=list(command), environment=dict(environment), grace=grace)
+        self._send(command=list(command), environment=dict(environment), grace=grace, ignored=list(ignored))
 
     def extend(self, expires_at: float) -> None:
         """Tell the guard when the lease ends."""
@@ -83,10 +85,13 @@ class GuardedCommand:
         """Pass a signal on to the command's process group."""
         self._send(signal=number)
 
-    def stop(self, number: int = signal.SIGTERM) -> None:
-        """Send this signal, unless one was sent before, and SIGKILL after the grace period."""
+    def stop(self, number: int = signal.SIGTERM, *, relayed: bool = False) -> None:
+        """Send this signal, unless one was sent before, and SIGKILL after the grace period.
+
+        ``relayed`` says that a supervisor may be sending the same signal to all processes right now.
+        """
         self.stopping = True
-        self._send(stop=number)
+        self._send(stop=number, relayed=relayed)
 
     def _send(self, **message: object) -> None:
         with suppress(OSError):  # the guard has ended, which _receive() handles

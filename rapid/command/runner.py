@@ -37,6 +37,7 @@ class CommandRunner:
         environment: The environment of the command, to which the token and the shard are added.
         grace: Seconds that the command has to end when it is stopped on purpose.
         say: Prints a line for the operator.
+        ignored: The signals that the command ignores at its start.
     """
 
     def __init__(
@@ -48,6 +49,7 @@ class CommandRunner:
         environment: Mapping[str, str],
         grace: float,
         say: Callable[[str], None],
+        ignored: Sequence[int] = (),
     ) -> None:
         self.status = 0
         """The exit status: that of the command, as a shell reports it."""
@@ -61,6 +63,8 @@ class CommandRunner:
         self._environment = environment
         self._grace = grace
         self._say = say
+        self._ignored = ignored
+        self._signalled = False
         self._running: dict[Shard | None, GuardedCommand] = {}
         timeout = grace + HANDOFF_MARGIN
         self.block: AbstractAsyncContextManager[object]
@@ -82,11 +86,16 @@ class CommandRunner:
 
     def stop(self, number: int) -> None:
         """End all commands with this signal and start no more. A second call kills them."""
-        if self.finished.is_set():
+        # not `finished`: a supervisor's signal may end one command before this process handles its own
+        if self._signalled:
             self.send_signal(signal.SIGKILL)
+        self._signalled = True
+        self._finish(number)
+
+    def _finish(self, number: int) -> None:
         self.finished.set()
         for command in self._running.values():
-            command.stop(number)
+            command.stop(number, relayed=True)
 
     async def _run(self, shard: Shard | None, token: FencingToken) -> None:
         lease = self._cluster.lease
@@ -114,6 +123,7 @@ class CommandRunner:
             self._cluster.settings.lease,
             self._grace,
             lambda pid: self._say(f"started {label} as process {pid} with token {token}"),
+            self._ignored,
         )
         command.extend(lease.expires_at)
         renewing = asyncio.create_task(_pass_on_renewals(lease, command))
@@ -149,7 +159,7 @@ class CommandRunner:
             status = code if code >= 0 else 128 - code
         if not self.finished.is_set():
             self.status, self._exited = status, True
-            self.stop(signal.SIGTERM)
+            self._finish(signal.SIGTERM)
         elif not self._exited:
             self.status = self.status or status
 

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import signal
+import sys
 
 import pytest
 
 from rapid import FencingToken
 from rapid.cli import main
 
-from .processes import RAPID, is_running, until
+from .processes import RAPID, is_running, parent_of, until
 
 SERVICE = 'trap "echo reload" HUP; trap "exit 3" TERM; echo "up $$ $RAPID_TOKEN $RAPID_SHARD"; '
 SERVICE += "while :; do sleep 300 & wait; done"
@@ -102,6 +104,58 @@ async def test_a_program_that_the_system_refuses_is_named(programs, tmp_path):
     assert "cannot start './broken': Exec format error" in member.log
 
 
+COUNTER = """
+import os, signal, sys
+print("ignores", signal.getsignal(signal.SIGHUP) is signal.SIG_IGN, flush=True)
+awaited = [signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2]
+signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
+print("up", os.getpid(), flush=True)
+while True:
+    print(signal.sigwait(awaited).name, flush=True)
+"""
+
+
+async def start_counter(programs, *prefix):
+    options = ("--name", "job", "--listen", "127.0.0.1:0", "--settings", "local", "--set", "lease=5")
+    member = programs.start(*prefix, *RAPID, "run", *options, "--grace", "1m", sys.executable, "-c", COUNTER)
+    [[pid]] = await until(lambda: started(member), programs.describe)
+    return member, int(pid)
+
+
+async def received(member):
+    """Return the command's signals. Signals are relayed in order, so SIGUSR2 arrives after all others."""
+    member.send_signal(signal.SIGUSR2)
+    await until(lambda: "SIGUSR2" in member.output, lambda: member.log)
+    return [line for line in member.output.split() if line in ("SIGTERM", "SIGUSR1")]
+
+
+@pytest.mark.failover
+async def test_under_nohup_a_hang_up_ends_nothing(programs):
+    member, _ = await start_counter(programs, "nohup")
+    member.send_signal(signal.SIGHUP)
+    assert await received(member) == []
+    assert "ignores True" in member.output
+
+
+@pytest.mark.failover
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux names the sender of a signal")
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGUSR1])
+async def test_a_signal_to_all_processes_reaches_the_command_once(programs, number):
+    member, pid = await start_counter(programs)
+    for each in (member.pid, parent_of(pid), pid):  # the order of systemd
+        os.kill(each, number)
+    await until(lambda: number.name in member.output)
+    assert await received(member) == [number.name]
+
+
+@pytest.mark.failover
+async def test_a_signal_that_misses_the_command_is_passed_on(programs):
+    member, pid = await start_counter(programs)
+    # as `pkill python` does, if the command is another program
+    programs.start("sh", "-c", f"kill {parent_of(pid)} {member.pid}")
+    await until(lambda: "SIGTERM" in member.output, programs.describe)
+
+
 @pytest.mark.parametrize(
     ("arguments", "status", "message"),
     [
@@ -112,7 +166,8 @@ async def test_a_program_that_the_system_refuses_is_named(programs, tmp_path):
         (["--name", "", "--", "true"], 2, "--name is empty"),
         (["--shards", "0", "--", "true"], 2, "0 shards: expected 1 to"),
         (["--shards", "a,a", "--", "true"], 2, "names a shard twice"),
-        (["--grace", "soon", "--", "true"], 2, "'soon': expected 0 to 3000 seconds"),
+        (["--grace", "soon", "--", "true"], 2, "'soon': expected a number of seconds, or a duration"),
+        (["--grace", "1h", "--", "true"], 2, "'1h': expected 0 to 3000 seconds"),
     ],
 )
 def test_bad_arguments_are_refused_before_the_member_starts(arguments, status, message, capsys):
