@@ -19,7 +19,8 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from rapid.arguments import require_number, require_whole
+from rapid.arguments import require_whole
+from rapid.durations import Duration, to_seconds
 from rapid.errors import EndpointError, SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.parsing import decode, parse_address_lines
@@ -118,13 +119,14 @@ async def _resolve_srv(resolver: Resolver, name: Name) -> Answer:
 
 
 def command(
-    arguments: Sequence[str | os.PathLike[str]], *, port: int | None = None, timeout: float = 10.0
+    arguments: Sequence[str | os.PathLike[str]], *, port: int | None = None, timeout: Duration = 10.0
 ) -> SeedProvider:
     """Provide the addresses that a program prints, such as the command line tool of a cloud.
 
     The program runs at each look-up, without a shell. It prints addresses separated by white space or commas,
-    or a JSON array of them, in at most 1 MiB. An exit status other than 0 is a failed look-up. The seeds are
-    sorted, so that all members agree on the first one.
+    or a list of them as JSON, YAML or Python writes it, in at most 1 MiB. Lists may be nested, and ``null``
+    and ``None`` are skipped. An exit status other than 0 is a failed look-up. The seeds are sorted, so that
+    all members agree on the first one.
 
     Args:
         arguments: The program and its arguments.
@@ -143,13 +145,13 @@ def command(
         raise SettingsError("arguments", f"{arguments!r}: expected a list of a program and its arguments")
     if port is not None:
         require_whole("port", port, 1, 65535)
-    require_number("timeout", timeout)
-    if not 0 < timeout < inf:
+    seconds = to_seconds("timeout", timeout)
+    if seconds is None or not 0 < seconds < inf:
         raise SettingsError("timeout", f"{timeout}: expected a finite number of seconds above 0")
     words = [os.fspath(word) for word in arguments]
 
     async def provide() -> list[Endpoint]:
-        output = await run_command(words, timeout, _SIZE_LIMIT)
+        output = await run_command(words, seconds, _SIZE_LIMIT)
         return sorted(_parse_seeds(f"the output of {words[0]}", output, port))
 
     return TimedProvider(provide)

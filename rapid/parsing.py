@@ -26,6 +26,14 @@ _MARKS = (
 _INVISIBLE = "\ufeff\u200b\u2060\x1a"
 """A byte order mark, spaces without a width, and the end-of-file mark of DOS."""
 _QUOTES = ('""', "''", "\u201c\u201d", "\u2018\u2019")
+_QUOTE = "\"'`\u201c\u201d\u2018\u2019"
+_ITEM = rf"[\[(]*[{_QUOTE}]?(\[[^\[\]:]*:[^\[\]]*\]:\d+|[^\[\](){_QUOTE}]*)[{_QUOTE}]?[\])]*"
+"""An item with the brackets and quotation marks of a list around it. Those of ``[::1]:7400`` belong to it."""
+_DECORATION = r"\s*((```|~~~)\w*|---|\.\.\.)\s*$|(\s*[-*](?=\s|$))+"
+"""A Markdown fence, the marks around a YAML document, and the bullets of a list."""
+_NO_ADDRESS = {"null", "none", "nil", "<none>", "<nil>", "<pending>", "n/a", "-", "~"}
+"""What tools print for an instance that has no address yet."""
+_HEADER = r"(?i:ips?|address(es)?|(host)?names?)|HOSTS?|\w*IpAddress|[A-Z_-]+[_-](IP|ADDRESS)"
 _TRUE, _FALSE = ("true", "yes", "on", "1", "t", "y"), ("false", "no", "off", "0", "f", "n")
 
 
@@ -82,12 +90,26 @@ def parse_duration(text: str) -> float:
 
 
 def split_list(text: str) -> list[str]:
-    """Return the items of a JSON array of strings, or those between commas, semicolons and white space."""
+    """Return the items between commas, semicolons and white space.
+
+    Lists may be written as JSON, Python or Go print them, also nested.
+    """
     text = unquote(text)
-    items = parse_json(text)
-    if isinstance(items, list) and all(isinstance(item, str) for item in items):
-        text = " ".join(items)
-    return [item for item in map(unquote, re.split(r"[\s,;]+", text)) if item]
+    if isinstance(array := parse_json(text), list) and all(isinstance(item, str) for item in array):
+        text = " ".join(array)
+    elif not _is_balanced(text):
+        return [text]  # for the caller to refuse: a list that was cut off must not count
+    return _split_items(text)
+
+
+def _split_items(text: str) -> list[str]:
+    items = (unquote(part) for part in re.split(r"[\s,;]+", text))
+    bare = (found[1] if (found := re.fullmatch(_ITEM, item)) else item for item in items)
+    return [item for item in bare if item]
+
+
+def _is_balanced(text: str) -> bool:
+    return text.count("[") == text.count("]")
 
 
 def parse_json(text: str) -> object:
@@ -113,17 +135,43 @@ def parse_address(text: str, default_port: int | None = None) -> Endpoint:
 
 
 def parse_address_lines(text: str, default_port: int | None = None) -> Iterator[tuple[int, Endpoint]]:
-    """Yield each address in a file with the number of its line. ``#`` starts a comment.
+    """Yield each address in a file or in the output of a tool, with the number of its line.
 
-    Raises :class:`EndpointError`, which names the line.
+    ``#`` starts a comment. Lists may span lines. A column's header and the placeholders of instances without
+    an address are skipped. Raises :class:`EndpointError`, which names the line.
     """
-    lines = [text] if parse_json(trim(text)) is not None else text.splitlines()
+    text = re.sub(r"\x1b\[[\d;]*m", "", text)  # colours
+    lines = [trim(line.partition("#")[0]) for line in text.splitlines()]
+    is_first = True
     for number, line in enumerate(lines, start=1):
+        if decoration := re.match(_DECORATION, line):
+            line = line[decoration.end() :].lstrip()
+        items = [item for item in _split_items(line) if item.lower() not in _NO_ADDRESS]
         try:
-            for item in split_list(line.partition("#")[0]):
-                yield number, parse_address(item, default_port)
+            if re.match(r"[\[\s]*\{(?!\{)|[\w.-]+:(\s|$)", line):
+                raise EndpointError("found a JSON or YAML object; select the addresses alone, as with jq")
+            is_header = is_first and any(re.fullmatch(_HEADER, item) for item in items)
+            if is_header and len(items) > 1:
+                raise EndpointError("found the header of a table; print the column of addresses alone")
+            for item in () if is_header else items:
+                yield number, _parse_printed_address(item, default_port)
         except EndpointError as error:
             raise EndpointError(f"line {number}: {error}") from None
+        is_first = is_first and not items
+    if not _is_balanced("".join(lines)):
+        raise EndpointError(f"line {len(lines)}: the brackets of the list do not match; is it cut off?")
+
+
+def _parse_printed_address(text: str, default_port: int | None) -> Endpoint:
+    """Parse an address among other output, where any word would otherwise pass as a host."""
+    address = parse_address(text, default_port)
+    if _is_address(address.host):
+        return address
+    if not re.fullmatch(r"\w[\w.-]*", address.host):
+        raise EndpointError(f"invalid host {address.host!r}: it has quotation marks or other punctuation")
+    if ":" not in text and re.fullmatch(r"(?i)[\d.]+|true|false", text):
+        raise EndpointError(f"{text!r} is neither a name nor an IP address; write a port as HOST:PORT")
+    return address
 
 
 def normalize_address(endpoint: Endpoint) -> Endpoint:

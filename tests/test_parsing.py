@@ -69,3 +69,46 @@ async def test_an_unusable_seed_file_names_the_cause(tmp_path, data, error):
 def test_an_empty_path_is_refused():
     with pytest.raises(SettingsError, match="'' is not a path"):
         discovery.file("")
+
+
+def printing(output):
+    return discovery.command(["printf", "%s", output], port=1)()
+
+
+@pytest.mark.parametrize(
+    "output",
+    [
+        '["10.0.0.1", "fd00::1", null]',
+        "['10.0.0.1', 'fd00::1', None]",
+        "('10.0.0.1', '[fd00::1]:1')",
+        "[10.0.0.1:1 [fd00::1]:1]",
+        "10.0.0.1\nNone\n<none>\nfd00::1",
+        '[\n  [\n    "10.0.0.1"\n  ],\n  [],\n  ["fd00::1"]\n]',
+        '["10.0.0.1"]\n["fd00::1"]',
+        '```json\n["10.0.0.1", "fd00::1"]\n```',
+        "---\n- - 10.0.0.1\n- 'fd00::1'\n- null",
+        "INTERNAL_IP\n10.0.0.1\nfd00::1",
+        '\x1b[0;32m"10.0.0.1"\x1b[0m\n`fd00::1`',
+    ],
+)
+async def test_what_tools_print(output):
+    assert await printing(output) == [Endpoint("10.0.0.1", 1), Endpoint("fd00::1", 1)]
+
+
+@pytest.mark.parametrize(
+    ("output", "cause"),
+    [
+        ('[{"ip": "10.0.0.1"}]', "line 1: found a JSON or YAML object"),
+        ("- ip: 10.0.0.1", "line 1: found a JSON or YAML object"),
+        ("NAME IP\nnode 10.0.0.1", "line 1: found the header of a table"),
+        ('["10.0.0.1",\n"10.0.0.2"', "cut off"),
+        ("10.0.0.1 7400", "'7400' is neither a name nor an IP address"),
+        ("a\nip=10.0.0.1", "line 2: .* punctuation"),
+        ("node[1-3]", "invalid host"),
+        ("[" + ":" * 100_000 + "x[", "invalid"),
+    ],
+    ids=lambda value: value[:20],
+)
+async def test_other_output_is_refused_with_its_cause(output, cause):
+    with pytest.raises(EndpointError, match=cause):
+        await printing(output)
