@@ -26,6 +26,7 @@ TYPES = {
 """The SQLite type of each PostgreSQL type. All others are read as text."""
 CONNECTION_DEFAULTS = {"connect_timeout": 10, "keepalives_idle": 10, "tcp_user_timeout": 30_000}
 """Options that keep an unreachable server from blocking a member, unless the URL sets them."""
+ENCODE = "in a user name or a password, write @ as %40, / as %2F and % as %25"
 STALL_TIMEOUT = 30.0
 """Seconds after which the server ends the transaction of a stopped leader, so that the next one can write."""
 CREATION_LOCK = 0x7261706964
@@ -163,10 +164,18 @@ def connect(url: str, purpose: str) -> Iterator[psycopg.Connection[Any]]:
     """Connect to a server. Errors become :class:`StateError` and never show the URL's password."""
     try:
         options: dict[str, Any] = {**CONNECTION_DEFAULTS, **conninfo_to_dict(url)}
-    except psycopg.Error:
-        raise StateError(f"cannot read {purpose}: the PostgreSQL URL is malformed") from None
+    except (psycopg.Error, UnicodeError):
+        raise StateError(f"cannot read {purpose}: the PostgreSQL URL is malformed; {ENCODE}") from None
+    # libpq ends a password at its first @ or /, and takes the rest for the host, the port and the database
+    hosts, port, database = (str(options.get(name, "")) for name in ("host", "port", "dbname"))
+    if re.search(r"(^|,)[^/,][^,]*@", hosts) or not re.fullmatch(r"[\d,\s]*", port):
+        raise StateError(f"cannot read {purpose}: the PostgreSQL URL has an invalid host or port; {ENCODE}")
+    may_quote_password = "@" in hosts + database
     try:
-        with psycopg.connect(autocommit=True, **options) as connection:
+        # no prepared statements: behind a pooler, their names collide with those of other clients
+        with psycopg.connect(autocommit=True, prepare_threshold=None, **options) as connection:
+            may_quote_password = False
             yield connection
-    except psycopg.Error as problem:
-        raise StateError(f"cannot read {purpose} in PostgreSQL: {problem}") from None
+    except (psycopg.Error, UnicodeError) as problem:
+        cause = f"no connection, and the URL has a stray @; {ENCODE}" if may_quote_password else problem
+        raise StateError(f"cannot read {purpose} in PostgreSQL: {cause}") from None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from urllib.parse import quote
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -135,13 +136,25 @@ def test_unusable_schemas_are_refused(admin, change, table, problem):
 
 
 async def test_errors_do_not_show_the_password(postgres_url):
+    folder = quote(psycopg.conninfo.conninfo_to_dict(postgres_url)["host"], safe="")
     for url in (
         postgres_url.replace("rapid@", "nobody:secret@"),
         postgres_url.replace("rapid@", "a:secret%zz@"),
+        *(f"postgresql://a:{password}@{folder}/b" for password in ("a@secret", "a@@secret", "secret/a")),
+        f"postgresql://{folder}:5432/secret@b",  # a password that begins with digits and a slash
     ):
         with pytest.raises(StateError, match="cannot read the placement") as raised:
             await Placed(url, "shards")(view(1))
         assert "secret" not in str(raised.value)
+
+
+def test_the_own_connection_prepares_no_statement_that_could_collide_behind_a_pooler(postgres_url):
+    from rapid.declarative.postgres import Postgres, connect
+
+    with connect(postgres_url, "a test") as connection:
+        for _ in range(10):
+            Postgres(connection).list_tables()
+        assert Postgres(connection).execute("SELECT name FROM pg_prepared_statements") == []
 
 
 def test_plans_are_worth_the_same_as_with_sqlite(admin):
