@@ -39,7 +39,8 @@ class AdminAccess:
         if request.headers.get("content-type", "").partition(";")[0] != "application/json":
             return 415, "wrong content type: a command must have application/json"
         if self.token is not None:
-            given = request.headers.get("authorization", "").removeprefix("Bearer ")
+            # the agent's token is trimmed, and a client may send it as it was typed
+            given = request.headers.get("authorization", "").removeprefix("Bearer ").strip()
             if not compare_digest(given.encode(), self.token.encode()):
                 return 401, "wrong or missing token: set RAPID_ADMIN_TOKEN to the admin_token of the agent"
         elif not self.loopback:

@@ -6,6 +6,8 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, suppress
+from dataclasses import replace
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -15,7 +17,7 @@ from rapid.agent import values
 from rapid.agent.agent_config import SEEDS, AgentConfig
 from rapid.agent.printable import printable
 from rapid.agent.values import KINDS, Reader, Verbatim, field_name
-from rapid.errors import MetadataError, SettingsError
+from rapid.errors import MetadataError, SettingsError, StateFileError
 from rapid.parsing import decode, trim, unquote
 
 PREFIX = "RAPID_"
@@ -48,6 +50,8 @@ _SAFEGUARDS = (*SEEDS, "state", "cluster_id", "bootstrap_expect", "tls_ca", "tls
 """Fields whose loss is reported, because the agent then forms another cluster or runs unprotected."""
 _KEPT_EMPTY = ("cluster_name", "admin_token")
 """Fields for which empty is a value: no name, and a secret that is refused because it protects nothing."""
+_MAY_BE_EMPTY = ("seed_dns", "seed_srv", "seed_file")
+"""Arguments that a script may leave empty on the first member, as in ``--seed-file "$SEEDS"``."""
 _OTHER_NAMES = dict.fromkeys(
     ("join", "peers", "members", "nodes", "hosts", "seed_nodes", "seed_list"), "seeds"
 )
@@ -79,7 +83,7 @@ def configured(
     value that is ignored or may mean something else. Raises :class:`SettingsError`, with the field and its
     source, when a value is invalid.
     """
-    path = _file_path(file)
+    path = _file_path(file, warn)
     layers = [
         [] if path is None else list(_file_entries(path, warn)),
         list(_variable_entries(warn)),
@@ -99,7 +103,7 @@ def configured(
             effect = "; without seeds this agent forms a cluster of its own" * (field in SEEDS)
             warn(f"{field} is empty and is ignored ({source}){effect}")
     fields: dict[str, Any] = {field: entry.value for field, entry in merged.items()}
-    return AgentConfig(**fields)
+    return _with_stored_name(AgentConfig(**fields), warn)
 
 
 def configures(variable: str) -> bool:
@@ -126,6 +130,21 @@ def written_in(problem: Exception, arguments: Mapping[str, Any], file: str | Non
     return variables.get(NESTED.join(path)) or variables.get(path[0]) or _file_path(file) or ""
 
 
+def _with_stored_name(config: AgentConfig, warn: Warn) -> AgentConfig:
+    """Drop the spaces around the cluster name if the state file has it without, as version 0.2.0 wrote it."""
+    trimmed = trim(config.cluster_name)
+    if trimmed == config.cluster_name or not config.state or not Path(config.state).is_file():
+        return config
+    from rapid.runtime.state_file import StateFile
+
+    # the member reports a file that cannot be used
+    with suppress(StateFileError), closing(StateFile(config.state)) as file:
+        if file.read_cluster_name() == trimmed:
+            warn(f"cluster_name: using {trimmed!r} after all, which is the name in {config.state}")
+            return replace(config, cluster_name=trimmed)
+    return config
+
+
 def _convert(entry: _Entry, warn: Warn) -> _Entry | None:
     """Return the entry with a value of the field's type, or None when it is empty."""
     field, value, source = entry
@@ -141,7 +160,7 @@ def _convert(entry: _Entry, warn: Warn) -> _Entry | None:
         warn(f"{field}: {doubt} ({source})")
     if value not in ("", ()) or field in _KEPT_EMPTY:
         return entry._replace(value=value)
-    if source == ARGUMENT:
+    if source == ARGUMENT and field not in _MAY_BE_EMPTY:
         raise SettingsError(field, "the argument is empty; give a value, or leave the argument out")
     return None
 
@@ -215,11 +234,12 @@ def _intended_variable(name: str) -> str | None:
     return known[near[0]] if near else "seeds" if re.search("seed|peer", name) else None
 
 
-def _file_path(argument: str | None) -> str | None:
+def _file_path(argument: str | None, warn: Warn = lambda _: None) -> str | None:
     variable = next((value for name, value in os.environ.items() if _unprefixed(name) == "config"), "")
-    path = values.read_path(argument or variable, [])
-    if argument is not None and not path:
-        raise SettingsError("config", "the argument is empty; give a file, or leave the argument out")
+    doubts = ["the argument is empty and is ignored"] if argument is not None and not trim(argument) else []
+    path = values.read_path(argument or variable, doubts)
+    for doubt in doubts:
+        warn(f"config: {doubt}")
     return path or None
 
 

@@ -54,8 +54,15 @@ def read_word(value: object, doubts: list[str]) -> str:
 
 def read_path(value: object, doubts: list[str]) -> str:
     """Read the path of a file. No shell expands ``~`` in a file or after ``--state=``."""
-    text = str(value) if isinstance(value, Verbatim) else unquote(as_text(value))
-    return os.path.expanduser(text) if trim(text) else ""
+    typed = as_text(value)
+    text = typed if isinstance(value, Verbatim) else unquote(typed)
+    path = os.path.expanduser(text) if trim(text) else ""
+    # version 0.1.0 took every path as typed, so a member's state may be in such a file
+    if path != typed and os.path.isfile(typed):
+        used, unused = (path, typed) if os.path.exists(path) else (typed, path)
+        doubts.append(f"using the existing file {used!r}, not {unused!r}")
+        return str(used)
+    return str(path)
 
 
 def read_secret(value: object, doubts: list[str]) -> str:
@@ -64,15 +71,20 @@ def read_secret(value: object, doubts: list[str]) -> str:
 
 
 def read_free_text(value: object, doubts: list[str]) -> str:
-    """Read a name or a metadata value, in which any character may be intended."""
-    if isinstance(value, Verbatim):
-        if trim(value) != value:
-            doubts.append(f"{value!r} keeps the white space at its ends")
-        return str(value)
-    text = trim(as_text(value))
-    if unquote(text) != text:
+    """Read a name or a metadata value, in which any printable character may be intended.
+
+    Spaces at the ends stay. A line break or an invisible character there comes from the file that held the
+    value, and is removed with them. Both are reported, because members compare the text.
+    """
+    text = as_text(value)
+    if not isinstance(value, Verbatim) and trim(text) != text.strip(" "):
+        doubts.append(f"{text!r} is read as {trim(text)!r}")
+        text = trim(text)
+    if trim(text) != text:
+        doubts.append(f"{text!r} keeps the white space at its ends")
+    elif unquote(text) != text and not isinstance(value, Verbatim):
         doubts.append(f"the quotation marks in {text} are part of the value")
-    return text
+    return str(text)
 
 
 def read_bool(value: object, doubts: list[str]) -> bool:
@@ -107,8 +119,9 @@ def read_metadata(value: object, doubts: list[str]) -> dict[str, str]:
     if isinstance(value, Mapping):
         pairs = [(key, _read_entry(key, each, doubts)) for key, each in _flatten(value)]
     elif isinstance(value, str):
-        parts = [part for part in re.split(r"[,\r\n]", unquote(value)) if trim(part)]
-        pairs = [read_pair(part, doubts) for part in parts]
+        # a line without a key continues the value above it
+        parts = re.split(r",|[\r\n](?=[^,=\r\n]+=)", unquote(value))
+        pairs = [read_pair(trim(part), doubts) for part in parts if trim(part)]
     else:
         pairs = [read_pair(as_text(part), doubts) for part in _items(value)]
     metadata: dict[str, str] = {}
@@ -121,10 +134,13 @@ def read_metadata(value: object, doubts: list[str]) -> dict[str, str]:
 
 def read_pair(pair: str, doubts: list[str]) -> tuple[str, str]:
     """Read one ``KEY=VALUE``. The value may contain commas."""
-    key, equals, rest = unquote(pair).partition("=")
-    key = trim(key)
+    typed_key, _, rest = pair.partition("=")
+    key, equals, trimmed = map(trim, unquote(pair).partition("="))
     if not equals or not key:
         raise ValueError(f"{trim(pair)!r}: expected KEY=VALUE, such as role=cache")
+    if key != typed_key:  # as in "role = cache", where the spaces belong to neither side
+        doubts.append(f"{pair!r} is read as {f'{key}={trimmed}'!r}")
+        rest = trimmed
     value = read_free_text(rest, doubts)
     if _NEXT_PAIR.search(value) or value.endswith(","):
         doubts.append(f"{key!r} has the single value {value!r}; give several pairs separately")

@@ -7,10 +7,11 @@ import json
 
 from rapid.agent.metadata import without_marks
 from rapid.agent.printable import pair, printable
+from rapid.agent.sources import print_warning
+from rapid.agent.values import read_free_text
 from rapid.cli import remote
 from rapid.cli.pairs import metadata_of
 from rapid.errors import MetadataError
-from rapid.parsing import trim
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
@@ -38,11 +39,19 @@ def configure(parser: argparse.ArgumentParser) -> None:
     remote.configure(parser)
 
 
+def _read_key(text: str) -> str:
+    doubts: list[str] = []
+    key = read_free_text(text, doubts)
+    for doubt in doubts:
+        print_warning(f"metadata: {doubt} (--remove)")
+    return key
+
+
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
     try:
         metadata: dict[str, str | None] = {
-            **dict.fromkeys(map(trim, args.remove)),
+            **dict.fromkeys(map(_read_key, args.remove)),
             **metadata_of(args.metadata),
         }
     except MetadataError as problem:

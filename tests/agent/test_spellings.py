@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from rapid import Endpoint, Settings, SettingsError
+from rapid import Cluster, Endpoint, Settings, SettingsError
 from rapid.agent.agent_config import AgentConfig
 from rapid.agent.sources import configured
 from rapid.cli.agent import configure, given
@@ -99,9 +99,9 @@ def test_spellings_of_all_variables(read, form):
         {"RAPID_SEEDS": "b:1 c:1"},
         {"RAPID_SEEDS": "b:1; c:1,"},
         {"RAPID_SEEDS": '["b:1", "c:1"]'},
-        {"RAPID_METADATA": "city = Zürich, version=1.10,"},
+        {"RAPID_METADATA": "city=Zürich, version=1.10,"},
         {"RAPID_METADATA": '{"city": "Zürich", "version": 1.10}'},
-        {"RAPID_METADATA": "city=Zürich", "RAPID_METADATA__VERSION": "1.10\r"},
+        {"RAPID_METADATA": "city=Zürich", "RAPID_METADATA__VERSION": "1.10"},
         {"RAPID_SETTINGS": '{"base": "wan", "probe_timeout": 0.5}'},
         {"RAPID_SETTINGS": "wan", "RAPID_SETTINGS__PROBE_TIMEOUT": "500 ms", "RAPID_SETTINGS__LEASE": ""},
         {"RAPID_CONFIG": "", "RAPID_ADVERTISE": "", "RAPID_VOTES": " ", "RAPID_SEED_FILE": ""},
@@ -125,7 +125,7 @@ def test_spellings_of_arguments(read):
             "--admin",
             "7480",
         ),
-        *("--metadata", "city = Zürich", "--metadata", "version=1.10\r"),
+        *("--metadata", "city=Zürich", "--metadata", "version=1.10"),
         *("--settings", "WAN", "--set", "probe-timeout = 500ms"),
     )
     assert found == (CLEAN, "")
@@ -160,6 +160,9 @@ def test_the_admin_url_as_printed(read, url):
         ((), {"RAPID_JOIN_TIMEOUT": "9"}, "did you mean RAPID_SETTINGS__JOIN_TIMEOUT?"),
         ((), {"RAPID_METADATA_ZONE": "a"}, "did you mean RAPID_METADATA__ZONE?"),
         ((), {"RAPID_SEEDS": ","}, "(RAPID_SEEDS); without seeds this agent forms a cluster of its own"),
+        (("--seed-file", ""), {}, "(an argument); without seeds this agent forms a cluster"),
+        (("--seed-dns", " "), {}, "(an argument); without seeds this agent forms a cluster"),
+        (("--config", ""), {}, "config: the argument is empty and is ignored"),
         ((), {"RAPID_SEED_DNS": ""}, "(RAPID_SEED_DNS); without seeds this agent forms a cluster"),
         ((), {"file": "seed_file = ''"}, "agent.toml); without seeds this agent forms a cluster"),
         ((), {"file": "[metadata]\nseed_dns = 'b:1'"}, "seed_dns is read as metadata; move the option"),
@@ -177,6 +180,39 @@ def test_ignored_input_is_reported(read, arguments, sources, warning):
     assert warned.count("\n") == 1
 
 
+@pytest.mark.parametrize(
+    ("typed", "meant"), [("a ", "a "), (" a", " a"), ("a\n", "a"), ("a \r", "a"), ("\ufeffa", "a")]
+)
+def test_free_text_keeps_its_spaces_and_loses_a_line_break(read, typed, meant):
+    found, warned = read("--metadata", f"x={typed}", RAPID_CLUSTER_NAME=typed, RAPID_METADATA__Y=typed)
+    assert (found.cluster_name, found.metadata) == (meant, {"x": meant, "y": meant})
+    assert all(source in warned for source in ("--metadata", "RAPID_CLUSTER_NAME", "RAPID_METADATA__Y"))
+
+
+def test_spaces_around_the_equals_sign_and_values_of_several_lines(read):
+    found, warned = read(RAPID_METADATA="role = cache\nnote=one\ntwo\n")
+    assert found.metadata == {"role": "cache", "note": "one\ntwo"}
+    assert "'role = cache' is read as 'role=cache'" in warned
+
+
+@pytest.mark.parametrize("stored", ["orders", "orders "])
+async def test_a_member_resumes_whether_its_release_trimmed_the_name_or_not(read, tmp_path, stored):
+    state = str(tmp_path / "state")
+    async with Cluster("127.0.0.1:0", cluster_name=stored, state=state, settings=Settings.local()):
+        pass
+    assert read(RAPID_CLUSTER_NAME="orders ", RAPID_STATE=state)[0].cluster_name == stored
+
+
+def test_a_file_that_has_the_typed_path_stays_in_use(read, tmp_path):
+    clean, typed = tmp_path / "state", tmp_path / "state\n"
+    assert read(RAPID_STATE=str(typed)) == (AgentConfig(state=str(clean)), "")
+    for existing in (typed, clean):
+        existing.touch()
+        found, warned = read()
+        assert found.state == str(existing)
+        assert f"using the existing file {str(existing)!r}" in warned
+
+
 def test_a_value_may_contain_commas(read):
     found, warned = read("--metadata", "role=cache,zone=a", "--metadata", "tags=x,y")
     assert found.metadata == {"role": "cache,zone=a", "tags": "x,y"}
@@ -187,9 +223,7 @@ def test_a_value_may_contain_commas(read):
 @pytest.mark.parametrize(
     ("arguments", "sources", "error"),
     [
-        (("--seed-file", ""), {}, "seed_file: the argument is empty"),
-        (("--seed-dns", " "), {}, "seed_dns: the argument is empty"),
-        (("--seed-srv", ""), {}, "seed_srv: the argument is empty"),
+        (("--tls-ca", ""), {}, "tls_ca: the argument is empty"),
         (("--seed-command", "a | b"), {}, "needs a shell"),
         (("--seed", ","), {}, "seeds: the argument is empty"),
         (("--seed", "http://b:1"), {}, "not a URL"),
