@@ -116,7 +116,7 @@ class Model:
             DataError: A value cannot be calculated with, such as text in place of a number.
         """
         with closing(Snapshot(self._db, self._tables.values())) as snapshot:
-            require_numbers(snapshot.db, self._numeric_uses, self._tables.values())
+            require_numbers(snapshot.db, self._numeric_uses, self._statements, self._tables.values())
             return tuple(bound.name for bound in Judge(snapshot, self._statements).violated())
 
     def solve(self, deadline: float = 1.0) -> Plan:
@@ -146,7 +146,7 @@ class Model:
             log.report(WARNING, "the policy decides nothing: none of its tables has a controllable__ column")
         with closing(Snapshot(self._db, self._tables.values())) as snapshot:
             prepare(snapshot)
-            require_numbers(snapshot.db, self._numeric_uses, self._tables.values())
+            require_numbers(snapshot.db, self._numeric_uses, self._statements, self._tables.values())
             return Search(snapshot, self._tables.values(), self._statements, until).run()
 
     def _find_used_columns(self, table: str) -> Collection[str]:

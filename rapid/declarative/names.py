@@ -253,7 +253,7 @@ class Binder:
 
     def _view(self, query: Query) -> Relation:
         columns: dict[str, str] = {}
-        computed = set()
+        computed, fixed = set(), set()
         origins = {}
         for item in query.tree.expressions:
             name = item.alias_or_name
@@ -267,12 +267,15 @@ class Binder:
                 computed.add(name)
             if isinstance(inner, exp.Column) and (origin := query.sources[inner.table].origin(inner.name)):
                 origins[name] = origin
+                if inner.table != query.optional and query.sources[inner.table].is_fixed(inner.name):
+                    fixed.add(name)
         return Relation(
             self._statement.name,
             columns,
             uncertain=query.is_uncertain,
             computed=frozenset(computed),
             origins=origins,
+            fixed=frozenset(fixed),
             omits_empty=bool(query.group and query.decided) and query.optional is None,
         )
 

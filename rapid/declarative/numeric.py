@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from sqlglot import exp
@@ -16,35 +16,41 @@ from sqlglot import exp
 from rapid.declarative.database import quoted
 from rapid.declarative.dialect import ORDERINGS
 from rapid.declarative.errors import DataError
+from rapid.declarative.judge import sql
 from rapid.declarative.names import Bound, Query
+from rapid.declarative.reach import Reach, create_views
 from rapid.declarative.tables import Relation
 
 NUMERIC_TYPE = re.compile(r"(?<!PO)INT(?!ERVAL)|REAL|FLOA|DOUB|NUMERIC|DECIMAL", re.IGNORECASE)
 ARITHMETIC = (exp.Add, exp.Sub, exp.Mul, exp.Div, exp.Mod, exp.Neg, exp.Sum)
 TRANSPARENT = (exp.Paren, exp.Coalesce, exp.Min, exp.Max)
 """Expressions whose result is one of their arguments."""
+_CONVERTS = "converts"
+"""Marks a numeric use: whether it accepts text such as ``'40'``. A comparison with a sum does not."""
+
+Row = tuple[object, ...]
 
 
 @dataclass(frozen=True)
 class NumericUse:
     """A column of the database that a constraint uses as a number."""
 
-    constraint: str
+    bound: Bound
+    node: exp.Column
     table: str
     column: str
-    converts: bool
-    """Whether well-formed text such as ``'40'`` is accepted. A comparison with a sum would not convert it."""
 
 
 def find_numeric_uses(statements: Iterable[Bound]) -> list[NumericUse]:
     """Return the columns that these statements calculate with, or compare with numbers."""
-    found: dict[NumericUse, None] = {}
+    found = []
     for bound in statements:
         for column, relation in bound.columns():
             origin = relation.origin(column.name)
             if origin is not None and (converts := _classify(column, bound)) is not None:
-                found[NumericUse(bound.name, *origin, converts)] = None
-    return list(found)
+                column.meta[_CONVERTS] = converts
+                found.append(NumericUse(bound, column, *origin))
+    return found
 
 
 def _classify(column: exp.Column, bound: Bound) -> bool | None:
@@ -78,20 +84,57 @@ def _is_number(node: exp.Expr) -> bool:
     return isinstance(node, (*ARITHMETIC, exp.Count)) or node.is_number
 
 
-def require_numbers(db: sqlite3.Connection, uses: Iterable[NumericUse], tables: Iterable[Relation]) -> None:
-    """Raise :class:`DataError` for the first value that is not a number, with its row."""
+def require_numbers(
+    db: sqlite3.Connection,
+    uses: Iterable[NumericUse],
+    statements: Iterable[Bound],
+    tables: Iterable[Relation],
+) -> None:
+    """Raise :class:`DataError` for the first text in place of a number, in a row that is not excluded."""
     keys = {relation.name: relation.key for relation in tables}
-    for use in uses:
-        column = quoted(use.column)
-        condition = f"typeof({column}) IN ('text', 'blob')"
-        if use.converts:
-            # the comparison converts text only if all of it is a number
-            condition += f" AND CAST({column} AS NUMERIC) != {column}"
-        items = ", ".join([column, *map(quoted, keys[use.table])])
-        row = db.execute(f"SELECT {items} FROM {quoted(use.table)} WHERE {condition} LIMIT 1").fetchone()
-        if row is not None:
-            where = f" of row {', '.join(map(repr, row[1:]))}" if row[1:] else ""
-            raise DataError(
-                f"{use.constraint}: {row[0]!r} is not a number, in {use.table}.{use.column}{where}: "
-                "store plain numbers, without units or separators, in a column of a numeric type"
-            )
+    suspects = [(use, row) for use in uses if (row := _find_in_table(db, use, keys[use.table]))]
+    if not suspects:
+        return
+    with create_views(db, ((bound, Reach(bound, _test_for_text)) for bound in statements)):
+        for use, first in suspects:
+            if (row := _find_reaching(db, use, keys[use.table], first)) is not None:
+                where = f" of row {', '.join(map(repr, row[1:]))}" if row[1:] else ""
+                raise DataError(
+                    f"{use.bound.name}: {row[0]!r} is not a number, in {use.table}.{use.column}{where}: "
+                    "store plain numbers, without units or separators, in a column of a numeric type, "
+                    "or exclude the row with WHERE"
+                )
+
+
+def _is_text(value: str, converts: bool) -> str:
+    # the comparison converts text only if all of it is a number
+    return f"typeof({value}) IN ('text', 'blob')" + f" AND CAST({value} AS NUMERIC) != {value}" * converts
+
+
+def _test_for_text(node: exp.Column) -> str | None:
+    """Return the condition that a numeric use meets text; None for any other use of a column."""
+    return _is_text(sql(node), node.meta[_CONVERTS]) if _CONVERTS in node.meta else None
+
+
+def _find_in_table(db: sqlite3.Connection, use: NumericUse, key: Sequence[str], *value: object) -> Row | None:
+    """Return the value and the key of a row with text, or with this value."""
+    column = quoted(use.column)
+    condition = f"{column} = ?" if value else _is_text(column, use.node.meta[_CONVERTS])
+    items = ", ".join([column, *map(quoted, key)])
+    row: Row | None = db.execute(
+        f"SELECT {items} FROM {quoted(use.table)} WHERE {condition} LIMIT 1", value
+    ).fetchone()
+    return row
+
+
+def _find_reaching(db: sqlite3.Connection, use: NumericUse, key: Sequence[str], first: Row) -> Row | None:
+    """Return the value and the key of a row with text that the policy does not exclude."""
+    node = use.node
+    is_table = use.bound.query.relations()[node.table].origins is None
+    items = [sql(node), *(f"{node.table}.{quoted(name)}" for name in key if is_table)]
+    query = Reach(use.bound, _test_for_text).select(node, items, _is_text(sql(node), node.meta[_CONVERTS]))
+    if query is None:
+        return first
+    with use.bound.converting_errors():
+        row: Row | None = db.execute(f"{query} LIMIT 1").fetchone()
+    return row if row is None or is_table else _find_in_table(db, use, key, row[0])

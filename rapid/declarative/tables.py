@@ -38,6 +38,12 @@ class Relation:
     """The schema in the database; None for a view of the policy."""
     reads: frozenset[str] = frozenset()
     """For a view of the database: the lower-case names of the tables behind it."""
+    fixed: frozenset[str] = frozenset()
+    """For a view with decisions: the columns that show a column of a table, and no decided one."""
+
+    def is_fixed(self, column: str) -> bool:
+        """Return whether the values of a column are known before anything is decided."""
+        return column in self.fixed if self.uncertain else column not in self.decisions
 
     def origin(self, column: str) -> tuple[str, str] | None:
         """Return the table and column of the database behind a column; None if it is computed."""
