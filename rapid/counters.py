@@ -55,6 +55,7 @@ COUNTERS: Final[dict[str, str]] = {
     "other_clusters_found": "Other clusters that the application was notified of.",
     "clusters_replaced": "New clusters that this member has formed after most voters had ended.",
     "outranked": "Times that this cluster stopped its exclusive work because another one outranks it.",
+    "suspensions": "Times that this process stood still for more than a lease, and paused its grants.",
     "merges_started": "Attempts to join another cluster while this member stays in its own.",
     "merges_failed": "Attempts to join another cluster that failed.",
     "merges": "Moves of this member to another cluster.",

@@ -18,6 +18,8 @@ NAMES_LIMIT = 1024
 """The maximum number of values in a configuration. A value is never deleted."""
 NAME_LIMIT = 512
 """The maximum length of a name, in bytes of UTF-8."""
+GAPS = "rapid/gaps"
+"""The name of an empty value. Each revision says that another cluster may have had newer values."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from rapid.protocol.options import NodeOptions
 from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import HealthCheckRequest
 from rapid.protocol.own_writes import OwnWrites
+from rapid.protocol.recovery.absence import Absence
 from rapid.protocol.recovery.hold import Hold
 from rapid.protocol.recovery.lineage import Lineage
 from rapid.protocol.recovery.ranking import ClusterSummary
@@ -82,6 +83,7 @@ class Context:
         self.hold: Hold = Hold(settings, self.outbox)
         self.lease: OwnLease = OwnLease(me, settings.lease, rng)
         self.writes: OwnWrites = OwnWrites()
+        self.absence: Absence = Absence(self)
         self._known_peers = KnownPeers()
 
     @property
@@ -92,6 +94,12 @@ class Context:
     def known_seeds(self) -> tuple[Endpoint, ...]:
         """The seeds, or this process when it was started without any."""
         return self.seeds or ((self.me,) if self.started_alone else ())
+
+    @property
+    def founder(self) -> Endpoint | None:
+        """The address of the seed that founds a cluster when it finds none."""
+        seeds = self.known_seeds
+        return min(seeds, default=None) if self.options.bootstrap_expect > 1 else next(iter(seeds), None)
 
     @property
     def remembers(self) -> bool:

@@ -176,7 +176,7 @@ class Node:
 
     def discovered(self, seeds: Sequence[Endpoint], now: float) -> None:
         """Answer :class:`Discover` with the present addresses of the seeds."""
-        self._context.now = now
+        self._advance(now)
         context, state = self._context, self._parts.state
         before = context.seeds
         context.set_seeds(seeds)
@@ -192,7 +192,7 @@ class Node:
 
         A joiner that may still be admitted waits for that first.
         """
-        self._context.now = now
+        self._advance(now)
         if not isinstance(self._parts.state, Closed) and not self.is_leaving:
             leave(self._parts, now)
             settle(self._parts, now)
@@ -223,7 +223,7 @@ class Node:
         process joins again with it. A second update begins when a view has the first one. Raises
         :class:`StateError` where :meth:`update_refusal` has a reason.
         """
-        self._context.now = now
+        self._advance(now)
         if (reason := self.update_refusal(votes)) is not None:
             raise StateError(reason)
         self._context.update(metadata, votes)
@@ -233,7 +233,7 @@ class Node:
 
     def write(self, write: Value, expected: Value | None, now: float) -> None:
         """Offer a write in each configuration that holds ``expected``, until :meth:`withdraw_write`."""
-        self._context.now = now
+        self._advance(now)
         self._context.writes.add(write, expected)
         if (epoch := self.epoch) is not None:
             epoch.offer_writes(now)
@@ -248,7 +248,7 @@ class Node:
         :class:`LeaseRenewed` reports each lease. The application works on nothing exclusively when it calls
         this, and with ``used=False`` begins nothing later.
         """
-        self._context.now = now
+        self._advance(now)
         if isinstance(self._parts.state, Membership):
             self._parts.state.use_lease(used, now)
             self._parts.search.schedule(now)
@@ -262,7 +262,7 @@ class Node:
         To be called for each installed view while a lease is used. From then on the application begins only
         what this version or a later one gives it.
         """
-        self._context.now = now
+        self._advance(now)
         self._context.lease.release(cluster_id, version)
         if isinstance(self._parts.state, Membership):
             self._parts.state.released(now)
@@ -275,7 +275,7 @@ class Node:
         answered with :class:`ForceNewClusterRejected` when a quorum answers, when an evicted process could
         join a cluster, or when this process is leaving or was never a member.
         """
-        self._context.now = now
+        self._advance(now)
         context, state, mine = self._context, self._parts.state, self._context.configuration
         if not isinstance(state, Membership | Rejoining) or state.leave is not None or mine is None:
             reason = f"{context.me} is not a member of a cluster: there is nothing to go on with"
@@ -291,7 +291,7 @@ class Node:
 
     def receive(self, message: Message, now: float, reply_to: Hashable | None = None) -> None:
         """Handle a message of a peer. ``reply_to`` identifies the connection on which to answer."""
-        self._context.now = now
+        self._advance(now)
         state = self._parts.state
         if isinstance(state, Closed) and not isinstance(message, Probe | ConfigurationRequest):
             return
@@ -325,7 +325,7 @@ class Node:
 
     def send_failed(self, endpoint: Endpoint, now: float, *, refused: bool) -> None:
         """Handle a failed connection. ``refused``: the host has refused or reset it."""
-        self._context.now = now
+        self._advance(now)
         if (attempt := self._parts.state.attempt) is not None:
             attempt.unreachable(endpoint, now, refused=refused)
         if refused:
@@ -337,7 +337,7 @@ class Node:
         self, endpoint: Endpoint, node_id: NodeId, sequence: int, passed: bool, now: float
     ) -> None:
         """Answer the :class:`HealthCheckRequest` with this node id and sequence number."""
-        self._context.now = now
+        self._advance(now)
         if sequence:
             steps = self._parts.monitor.health_checked(endpoint, node_id, sequence, passed, now)
             self._follow_monitor(steps, now)
@@ -347,10 +347,10 @@ class Node:
 
     def wake(self, now: float) -> None:
         """Run all timers that are due."""
-        self._context.now = now
+        self._advance(now)
         if (due := self.deadline()) is not None:
             self._context.lag.called(due, now)
-        self._context.hold.wake(now)
+        self._context.absence.wake(now)
         self._parts.join_handler.wake(now)
         state = self._parts.state
         if (wake := STEPS[type(state)].wake) is not None:
@@ -360,6 +360,13 @@ class Node:
     def _follow_monitor(self, steps: Sequence[Step], now: float) -> None:
         if isinstance(self._parts.state, Membership):
             self._parts.state.follow(steps, now)
+
+    def _advance(self, now: float) -> None:
+        """Take the time of an input. After a suspension, any input may come before the overdue timers."""
+        context = self._context
+        before, context.now = context.now, now
+        if now - before > self.settings.lease:
+            context.absence.on_late_input(max(before, self._parts.due), now)
 
     def _require_new(self, now: float) -> None:
         if not isinstance(self._parts.state, New):

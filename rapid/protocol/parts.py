@@ -79,6 +79,8 @@ class Parts:
             due = search
         if (hold := self.context.hold.due) < due:
             due = hold
+        if (absence := self.context.absence.due) < due:
+            due = absence
         return due
 
     def new_attempt(

@@ -157,6 +157,9 @@ def enter(
     context, state = parts.context, parts.state
     before = context.install(configuration)
     context.lineage.enter(configuration.cluster_id, predecessors)
+    context.absence.reset()
+    if before is not None and before.values and before.cluster_id != configuration.cluster_id:
+        context.absence.record_gap()
     parts.catch_up.installed(before, None)
     if state.forcing is not None:
         state.forcing.reject(f"{context.me} has joined cluster {configuration.cluster_id} in the meantime")
@@ -198,6 +201,8 @@ def settle(parts: Parts, now: float) -> None:
         if parts.state is state:
             adopt_missed(parts, state)
     parts.applier.cancel()  # a snapshot may have overtaken it
+    if isinstance(state, Membership) and context.absence.follow(state.configuration, now):
+        state.epoch.offer_writes(now)
     if context.quorum_lost and isinstance(state, Membership):
         if had_quorum:
             parts.search.schedule(now)
@@ -353,9 +358,7 @@ def on_cluster_ended(parts: Parts, state: Membership, now: float) -> None:
     """
     context = parts.context
     parts.rivals.unsettle(now)
-    seeds = context.known_seeds
-    first = min(seeds, default=None) if context.options.bootstrap_expect > 1 else next(iter(seeds), None)
-    if first != context.me or parts.cluster_id is not None or not context.member.votes:
+    if context.founder != context.me or parts.cluster_id is not None or not context.member.votes:
         return
     if state.departs or now < context.lease.until:
         return
@@ -449,6 +452,7 @@ def stop(parts: Parts, now: float) -> None:
     context.gossip = context.detector = None
     context.lease.end()
     context.hold.reset(now)
+    context.absence.reset()
     if isinstance(state, Membership | Rejoining) and state.forcing is not None:
         state.forcing.reject(f"{context.me} left its cluster, or was evicted, before the others had answered")
         state.forcing = None

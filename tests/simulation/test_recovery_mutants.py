@@ -10,10 +10,12 @@ from rapid.protocol.lease.leasing import Leasing
 from rapid.protocol.lease.own_lease import OwnLease
 from rapid.protocol.persistence import Persistence
 from rapid.protocol.recovery import hold, search
+from rapid.protocol.recovery.absence import Absence
 from rapid.protocol.recovery.rivals import Rivals
 from rapid.protocol.states import Rejoining
 from rapid.simulation.random_worlds.durable_voters import DurableVoters
 from rapid.simulation.random_worlds.reseeding import Reseeding
+from tests.protocol.recovery import test_absence as absences
 from tests.protocol.recovery import test_one_owner as cases
 
 BUDGET = 60
@@ -70,12 +72,44 @@ def only_voters_are_keepers(plant):
     plant.setattr(OwnLease, "_order_keepers", lambda self, mine: list(mine.voters))
 
 
+def a_suspension_goes_unnoticed(plant):
+    plant.setattr(Absence, "on_late_input", lambda *_: None)
+
+
+def the_winner_does_not_wait(plant):
+    plant.setattr(Absence, "on_rival", lambda *_: False)
+
+
+def a_silent_founder_leaves_no_gap(plant):
+    plant.setattr(Absence, "_ask", lambda *_: None)
+
+
+def being_outranked_leaves_no_gap(plant):
+    plant.setattr(hold.Hold, "is_outranked", False)
+
+
+def leases_do_not_wait_for_the_gap(plant):
+    plant.setattr(Absence, "awaits_gap", False)
+
+
+def a_new_cluster_settles_beside_a_hung_one(plant):
+    real = Rivals.heard
+
+    def heard(self, *arguments, **options):
+        with pytest.MonkeyPatch.context() as meanwhile:
+            meanwhile.setattr(Rivals, "unsettle", lambda *_: None)
+            return real(self, *arguments, **options)
+
+    plant.setattr(Rivals, "heard", heard)
+
+
 @pytest.mark.parametrize(
     ("mutant", "kind", "found", "first"),
     [
         (an_outranked_cluster_goes_on, Reseeding, "one owner", 1),
         (seeds_are_searched_slowly, Reseeding, "one owner", 2),
         (an_empty_answer_ends_the_lookups, Reseeding, "one owner", 9),
+        (a_suspension_goes_unnoticed, Reseeding, "one owner", 42),
         (no_voter_keeps_its_seat, DurableVoters, "has not continued its cluster", 4),
         (a_restart_keeps_the_token, DurableVoters, "token", 2),
     ],
@@ -104,6 +138,33 @@ def test_a_random_world_finds_the_planted_bug(mutant, kind, found, first):
             an_evicted_voter_empties_its_file,
             cases.test_an_evicted_first_seed_with_its_file_founds_no_cluster,
             (0,),
+        ),
+        (
+            a_suspension_goes_unnoticed,
+            absences.test_a_cluster_that_resumes_waits_out_the_one_that_was_founded_meanwhile,
+            (2,),
+        ),
+        (
+            a_suspension_goes_unnoticed,
+            absences.test_a_new_cluster_that_resumes_looks_for_the_old_one_first,
+            (),
+        ),
+        (the_winner_does_not_wait, absences.test_a_cluster_that_regains_its_quorum_waits_out_the_loser, ()),
+        (
+            a_silent_founder_leaves_no_gap,
+            absences.test_a_cluster_that_has_come_and_gone_unseen_leaves_a_gap,
+            (),
+        ),
+        (
+            being_outranked_leaves_no_gap,
+            absences.test_a_cluster_that_was_outranked_for_a_while_records_a_gap,
+            (),
+        ),
+        (leases_do_not_wait_for_the_gap, absences.test_a_forced_cluster_records_a_gap, ()),
+        (
+            a_new_cluster_settles_beside_a_hung_one,
+            absences.test_a_new_cluster_does_not_settle_beside_one_that_waits_for_a_hung_voter,
+            (),
         ),
         (a_hold_is_not_passed_on, cases.test_a_cluster_stops_when_one_member_hears_of_a_higher_one, ()),
         (

@@ -35,7 +35,9 @@ class Leasing:
         return self._context.restored_in is self._epoch.configuration
 
     def _may_lease(self, now: float) -> bool:
-        return not (self.departs or self.needs_new_view) and now >= self._context.hold.until
+        context = self._context
+        waits = self.departs or self.needs_new_view or context.absence.awaits_gap
+        return not waits and now >= context.hold.until
 
     @property
     def due(self) -> float:
@@ -76,7 +78,8 @@ class Leasing:
             case LeaseQuery(number=number):
                 if not context.lease.released:
                     self._await_release[message.sender] = number
-                granted = self._epoch.grants_leases and now >= context.hold.until
+                is_free = now >= context.hold.until and context.absence.may_grant(now)
+                granted = self._epoch.grants_leases and is_free
                 self._send(message.sender, self._grant(number, granted=granted, now=now), now)
             case LeaseGrant() if self._keeper is not None:
                 self._send_all(self._keeper.granted(message, now), now)

@@ -23,7 +23,12 @@ def hold_time(settings: Settings) -> float:
     Members look their seeds up within two probe intervals. The lookup, a probe and its repetition then take
     three probe timeouts. And a cluster that has just learned of its lower rank works for one more lease.
     """
-    return at_least(2 * settings.probe_interval + max(3 * settings.probe_timeout, settings.lease))
+    return at_least(2 * settings.probe_interval + tolerated_delay(settings))
+
+
+def tolerated_delay(settings: Settings) -> float:
+    """Return the seconds by which lost probes or a suspension may delay the search for a new cluster."""
+    return max(3 * settings.probe_timeout, settings.lease)
 
 
 class Hold:
@@ -42,6 +47,11 @@ class Hold:
         self.until: float = -inf
         self.due: float = inf
         self.recent: bool = False
+
+    @property
+    def is_outranked(self) -> bool:
+        """Whether the hold is for a rival that ranks higher, and so may work meanwhile."""
+        return self._rival is not None
 
     def reset(self, now: float, *, recent: bool = False, notice: HoldNotice | None = None) -> None:
         """Start over in another cluster, with its ``notice``. A recent one always has a hold."""

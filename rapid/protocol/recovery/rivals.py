@@ -57,7 +57,8 @@ class Rivals:
 
     def unsettle(self, now: float) -> None:
         """Let this member move for a while: it has just joined, or its cluster can never agree again."""
-        self._settles_at = now + SETTLING_TIME * self._context.settings.seed_probe_interval
+        settles_at = now + SETTLING_TIME * self._context.settings.seed_probe_interval
+        self._settles_at = max(self._settles_at, settles_at)
 
     def ranks_higher(self, theirs: ClusterSummary) -> bool:
         return outranks(theirs, self._context.summary(), self._context.lineage.succeeds(theirs.cluster_id))
@@ -70,15 +71,20 @@ class Rivals:
         context, record = self._context, self._record(theirs.cluster_id, now)
         is_known = now < record.related_until
         moves = False
+        if theirs.quorum_lost and now < self._settles_at:
+            self.unsettle(now)  # it may outrank this cluster as soon as a hung voter resumes
         if is_known or as_seed or self._is_related(peer, theirs.cluster_id):
             self._watch(peer, record, now)
             if not is_known and not as_seed:
                 context.probe_address(peer)  # it may not know yet that the two are related
+            may_have_worked = not theirs.recent and context.absence.on_rival(now)
             if self.ranks_higher(theirs):
                 self._hold(now, theirs.cluster_id, peer)
                 moves = not theirs.quorum_lost and self._may_try(theirs.cluster_id, now)
             elif context.hold.recent and not is_known:
                 self._hold(now)  # the two may have compared their ranks just as one began to work
+            elif may_have_worked and not theirs.quorum_lost:
+                self._hold(now)  # until its leases have ended
             self._destination = peer if moves else None
         # restarted seeds are alone or recent, and mostly gone within moments
         lasts = now >= record.first_heard + context.settings.seed_probe_interval

@@ -72,6 +72,7 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
         node_id = ack.node_id if elsewhere is None else ANY_NODE
         state.follow(parts.monitor.answered(ack.sender, node_id, ack.sequence, now), now)
     parts.join_handler.answered(ack.sender, ack.node_id, now)
+    parts.context.absence.on_ack(ack, state.configuration)
     if state.forcing is not None:
         state.forcing.heard(ack)
     if state.seat is not None and state.seat.check is not None:

@@ -80,8 +80,9 @@ class OneOwner:
         for process in self._world.live:
             if (view := process.membership) is not None:
                 members[view.cluster_id].append(process)
+        active = {cluster_id: _select_active(processes) for cluster_id, processes in members.items()}
         for one, other in combinations(members, 2):
-            if not any(self._finds(*pair) for pair in product(members[one], members[other])):
+            if not any(self._finds(*pair) for pair in product(active[one], active[other])):
                 self._hidden_at[frozenset((one, other))] = self._world.now
         if sum(map(bool, members.values())) > 1:
             for item, workers in self._workers().items():
@@ -91,11 +92,19 @@ class OneOwner:
 
     def _finds(self, one: Process, other: Process) -> bool:
         """Return whether either process can find the other through its seeds."""
-        if any(process.paused or process.host.delay or process.quorum_lost for process in (one, other)):
+        if one.host.delay or other.host.delay:
             return False
         network, now = self._world.network, self._world.now
         links = network.between(one.host, other.host, now), network.between(other.host, one.host, now)
         return links == (HEALTHY, HEALTHY) and (_looks_at(one, other) or _looks_at(other, one))
+
+
+def _select_active(members: list[Process]) -> list[Process]:
+    """Return the members that must find or be found: those that can work, or all if the cluster stands still.
+
+    So neither a suspension nor a lost quorum hides a cluster, unless the rest of it works on out of reach.
+    """
+    return [process for process in members if not (process.paused or process.quorum_lost)] or members
 
 
 def _looks_at(member: Process, seed: Process) -> bool:

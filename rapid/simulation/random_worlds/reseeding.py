@@ -15,7 +15,7 @@ from rapid.simulation.world import World
 class Reseeding(RandomWorld):
     """Members without state work on items while their seeds restart, alone or with other members.
 
-    There is one seed, which may have no seeds itself, or there are three. Meanwhile a member may hang,
+    There is one seed, which may have no seeds itself, or there are three. Meanwhile members may hang,
     discovery may be empty, or a partition may hide the restarted processes. :class:`OneOwner` checks the
     work. Named clusters must become one again, and so must all that no fault has hidden from each other.
     """
@@ -32,7 +32,8 @@ class Reseeding(RandomWorld):
         self.name = rng.choice(("", "", "jobs"))
         self.first_has_seeds = len(self.seeds) > 1 or rng.random() < 0.7
         self.members = [self.add(Endpoint(f"m{number}", 7400)) for number in range(size)]
-        self.was_hidden = False
+        self.may_settle = False
+        """Whether a new cluster may have settled before it could hear of the old one."""
 
     def add(self, address: Endpoint) -> Endpoint:
         return self.world.add(address, seeds=self.seeds_of(address), cluster_name=self.name)
@@ -54,8 +55,8 @@ class Reseeding(RandomWorld):
             world.heal()
             world.run(15.0)
             self.start(self.members)  # a supervisor restarts those that could not join in time
-            self.settle(one_cluster=bool(self.name) or not self.was_hidden, quiet=10.0)
-            if self.was_hidden:
+            self.settle(one_cluster=bool(self.name) or not self.may_settle, quiet=10.0)
+            if self.may_settle:
                 return
 
     def spare(self) -> int:
@@ -88,14 +89,27 @@ class Reseeding(RandomWorld):
         staying = [member for member in self.members if member not in gone]
         if staying:
             self.world.pause(self.rng.choice(staying), self.rng.uniform(3.0, 12.0))
-        # the hung member was the last one, or completed the quorum: the new cluster may settle meanwhile
-        self.was_hidden |= len(staying) in (1, len(self.members) // 2 + 1)
         self.restart(gone)
+
+    def restart_while_all_hang(self, gone: list[Endpoint]) -> None:
+        """Suspend the old cluster until the new one works, and perhaps the new one when the old resumes."""
+        world, seconds = self.world, self.rng.uniform(3.0, 12.0)
+        for member in self.members:
+            if member not in gone:
+                world.pause(member, seconds)
+        world.crash(gone)
+        self.start(gone)
+        self.may_settle = True
+        if self.rng.random() < 0.3:
+            world.run(seconds - 0.5)
+            for process in world.live:
+                if process.host.endpoint in gone:
+                    world.pause(process.host.endpoint, 9.0)
 
     def restart_behind_partition(self, gone: list[Endpoint]) -> None:
         self.end(gone)
         self.world.partition([gone, [member for member in self.members if member not in gone]])
-        self.was_hidden = True
+        self.may_settle = True
         self.start(gone)
 
     def restart_while_unlisted(self, gone: list[Endpoint]) -> None:
@@ -126,6 +140,7 @@ class Reseeding(RandomWorld):
 RESEEDING: dict[str, Callable[[Reseeding, list[Endpoint]], None]] = {
     "seeds restart with others": Reseeding.restart,
     "seeds restart while a member hangs": Reseeding.restart_while_one_hangs,
+    "seeds restart while all others hang": Reseeding.restart_while_all_hang,
     "seeds restart behind a partition": Reseeding.restart_behind_partition,
     "seeds restart while discovery lists none": Reseeding.restart_while_unlisted,
     "the first seed moves": Reseeding.move_first_seed,

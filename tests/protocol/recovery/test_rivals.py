@@ -102,7 +102,7 @@ def test_the_hold_is_flooded_along_the_rings_twice_a_second_at_most():
 
 def test_a_member_without_a_quorum_holds_only_itself():
     process = member(1, 9)
-    process.node._context.quorum_lost = True
+    process.node._context.quorum_lost, process.node._context.now = True, SETTLED
     assert [to for to, _ in sent_during(process, Probe, ack(1), SETTLED)] == [STRANGER]
     assert hold_of(process).until == SETTLED + H
 

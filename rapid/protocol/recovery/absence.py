@@ -1,0 +1,156 @@
+"""Absences: times in which this cluster did not keep other clusters from working (docs/ownership.md)."""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING
+
+from rapid.overlay.agreed_values import GAPS, Value
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.messages import ProbeAck
+from rapid.protocol.recovery.hold import hold_time, tolerated_delay
+
+if TYPE_CHECKING:
+    from rapid.protocol.context import Context
+
+QUESTIONS = 3
+"""How often the founder is probed, one ``probe_timeout`` apart."""
+
+
+class Absence:
+    """Keeps a member out of leases until it has dealt with what another cluster may have done meanwhile.
+
+    A member is absent while it is suspended, has no quorum, or is outranked. Afterwards it waits out the
+    other cluster's leases. It also records a *gap* in the agreed values, which tells their readers that the
+    other cluster may have had newer ones. ``due`` is the next time to :meth:`wake`.
+    """
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._gap: Value | None = None
+        """The write of a gap that the configuration does not have yet."""
+        self._is_new = False
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget everything, because this process enters a cluster or leaves one."""
+        self._withdraw_gap()
+        self.due = inf
+        self._waits_until = -inf
+        self._watches_until = -inf
+        self._rival_heard_at = -inf
+        self._began: float | None = None
+        """When the present absence began."""
+        self._founder: Member | None = None
+        """The process at the founder's address before the absence."""
+        self._questions = self._number = 0
+
+    @property
+    def awaits_gap(self) -> bool:
+        """Whether this member knows of a gap that the agreed values do not show yet."""
+        return self._gap is not None
+
+    def may_grant(self, now: float) -> bool:
+        """Return whether this voter has dealt with its last absence."""
+        is_absent = self._began is not None or self._context.hold.is_outranked
+        return not (is_absent or self.awaits_gap or self.due < inf) and now >= self._waits_until
+
+    def on_late_input(self, due: float, now: float) -> None:
+        """Handle an input that came after a timer was ``due``: the process may have been suspended."""
+        context = self._context
+        if context.gossip is not None and now - due > tolerated_delay(context.settings):
+            context.stats["suspensions"] += 1
+            self._waits_until = now + hold_time(context.settings)
+            self._begin(due)
+            self._end(now)
+
+    def follow(self, mine: Configuration, now: float) -> bool:
+        """Follow the quorum and the agreed values after an input; return whether there is a new write."""
+        if self._context.quorum_lost:
+            self._begin(now)
+        elif self._began is not None:
+            self._end(now)
+        if self._gap is not None and mine.write_problem(self._gap) is not None:
+            self._withdraw_gap()  # it is stored, by this member or another one
+        is_new, self._is_new = self._is_new, False
+        return is_new
+
+    def on_rival(self, now: float) -> bool:
+        """Handle a rival that may have worked; return whether it is the first since an absence."""
+        self._rival_heard_at = now
+        if now >= self._watches_until:
+            return False
+        self._watches_until = -inf
+        self._conclude(is_gap=True)
+        return True
+
+    def on_ack(self, ack: ProbeAck, mine: Configuration) -> None:
+        """Handle the founder's answer. If it was in this cluster all the time, it has founded no other."""
+        if self.due < inf and ack.sequence == self._number:
+            is_same = self._founder is not None and self._founder.node_id == ack.node_id
+            self._conclude(is_gap=not (is_same and ack.cluster_id == mine.cluster_id))
+
+    def wake(self, now: float) -> None:
+        """End the hold if it is over, and repeat the question to the founder."""
+        context, mine = self._context, self._context.configuration
+        was_outranked = context.hold.is_outranked
+        context.hold.wake(now)
+        if was_outranked and not context.hold.is_outranked and mine is not None and mine.votes(context.me):
+            self.record_gap()
+        if now < self.due:
+            return
+        if context.founder is None or self._questions == QUESTIONS:
+            self._conclude(is_gap=True)
+        else:
+            self._ask(context.founder, now)
+
+    def record_gap(self) -> None:
+        """Have the cluster agree that its values may be outdated. Without values nothing can be."""
+        mine = self._context.configuration
+        if mine is None or not mine.values:
+            return
+        self._withdraw_gap()
+        last = mine.values.get(GAPS)
+        # all members propose the same write, so one view change serves them all
+        self._gap = Value(GAPS, 1 if last is None else last.revision + 1, b"")
+        self._context.writes.add(self._gap, last)
+        self._is_new = True
+
+    def _begin(self, now: float) -> None:
+        context = self._context
+        if self._began is not None or context.configuration is None:
+            return
+        self._began = now
+        if self.due == inf:  # otherwise the question after an earlier absence is still open
+            address = context.founder
+            self._founder = None if address is None else context.configuration.participant(address)
+
+    def _end(self, now: float) -> None:
+        context, mine, began = self._context, self._context.configuration, self._began
+        self._began = None
+        if mine is None or began is None or not mine.votes(context.me):
+            return
+        hold, address = hold_time(context.settings), context.founder
+        self._watches_until = now + hold
+        if self._rival_heard_at >= began - hold:
+            self._conclude(is_gap=True)
+        elif address is not None and address != context.me and not context.remembers:
+            # an answer from before a suspension may still wait in a buffer
+            self._questions, self._number = 0, 1 + context.rng.getrandbits(31)
+            self._ask(address, now)
+
+    def _ask(self, address: Endpoint, now: float) -> None:
+        self._questions += 1
+        self._context.probe_address(address, self._number)
+        self.due = now + self._context.settings.probe_timeout
+
+    def _conclude(self, *, is_gap: bool) -> None:
+        self.due = inf
+        if is_gap:
+            self.record_gap()
+
+    def _withdraw_gap(self) -> None:
+        if self._gap is not None:
+            self._context.writes.withdraw(self._gap)
+            self._gap = None
