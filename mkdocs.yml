@@ -45,6 +45,7 @@ nav:
       - discovery.md
       - leaders-and-shards.md
       - run-once.md
+      - messages.md
       - applications.md
       - placement.md
       - testing.md

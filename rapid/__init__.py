@@ -61,6 +61,7 @@ __version__ = "0.3.0.dev0"
 if TYPE_CHECKING:
     from rapid import blocking, discovery
     from rapid.cluster import Cluster
+    from rapid.messaging.block import messages
     from rapid.runtime.feed import Changes
     from rapid.runtime.lease import Lease
     from rapid.transport.tls import TLS
@@ -77,6 +78,8 @@ else:
             from rapid.cluster import Cluster as found
         elif name == "blocking":
             import rapid.blocking as found
+        elif name == "messages":
+            from rapid.messaging.block import messages as found
         elif name == "schedule":
             from rapid.work.schedule import schedule as found
         elif name == "shards":
@@ -155,6 +158,7 @@ __all__ = [
     "WorkStatus",
     "blocking",
     "discovery",
+    "messages",
     "moved_keys",
     "schedule",
     "shards",

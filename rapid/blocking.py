@@ -16,6 +16,7 @@ from rapid import cluster, deprecated
 from rapid.arguments import require_callable, require_timeout
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.log import log
+from rapid.messaging.blocking import messages
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.runtime.feed import Reader
 from rapid.runtime.lease import Lease
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from rapid.work.on_thread import OnThread
     from rapid.work.placed_changes import Place
 
-__all__ = ["Changes", "Cluster", "schedule", "shards", "singleton"]
+__all__ = ["Changes", "Cluster", "messages", "schedule", "shards", "singleton"]
 
 Result = TypeVar("Result")
 BUSY = "this thread runs an event loop, which the call would block: use rapid.Cluster there"

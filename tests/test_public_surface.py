@@ -63,6 +63,7 @@ SURFACE = {
     "WorkStatus",
     "blocking",
     "discovery",
+    "messages",
     "moved_keys",
     "schedule",
     "shards",

@@ -1,0 +1,1 @@
+"""Messages between members: calls to one, calls to all, and published messages."""

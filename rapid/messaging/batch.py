@@ -1,0 +1,60 @@
+"""The wire format of published messages.
+
+Two blocks exchange batches: a request holds messages, and its response is a batch without any. An empty batch
+serves as a greeting and as a heartbeat. Little-endian::
+
+    session: u64   addressee: u64   first: u64   heartbeat: f32   flags: u8   count: u32
+    count lengths: u32   count payloads
+
+Another format needs another service name.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from itertools import accumulate, pairwise
+from typing import NamedTuple
+
+from rapid.errors import WireError
+
+LISTENS = 1
+"""The block has a handler, and wants published messages."""
+LAST = 2
+"""The block ends, and no message follows this batch."""
+
+_HEADER = struct.Struct("<QQQfBI")
+
+
+class Batch(NamedTuple):
+    """Consecutive messages of one block."""
+
+    session: int
+    """The random identity of the sending block."""
+    addressee: int
+    """The session of the block that may take the messages, or 0 while it is unknown."""
+    first: int
+    """The number of the first message. The addressee will get none with a lower number."""
+    heartbeat: float
+    """The most seconds until the next batch."""
+    flags: int
+    payloads: Sequence[bytes] = ()
+
+    def encode(self) -> bytes:
+        count = len(self.payloads)
+        lengths = struct.pack(f"<{count}I", *map(len, self.payloads))
+        return b"".join([_HEADER.pack(*self[:5], count), lengths, *self.payloads])
+
+    @classmethod
+    def decode(cls, data: bytes) -> Batch:
+        """Return the batch in these bytes, or raise :class:`WireError`."""
+        try:
+            session, addressee, first, heartbeat, flags, count = _HEADER.unpack_from(data)
+            lengths = struct.unpack_from(f"<{count}I", data, _HEADER.size)
+        except struct.error as error:
+            raise WireError("call") from error
+        bounds = list(accumulate(lengths, initial=_HEADER.size + 4 * count))
+        if bounds[-1] != len(data) or not session or not heartbeat > 0:
+            raise WireError("call")
+        payloads = [data[start:end] for start, end in pairwise(bounds)]
+        return cls(session, addressee, first, heartbeat, flags, payloads)

@@ -1,0 +1,383 @@
+"""The block ``rapid.messages``."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from contextlib import ExitStack
+from contextvars import copy_context
+from math import inf
+from typing import TYPE_CHECKING, Any, Self
+
+from rapid.arguments import require_callable, require_timeout, require_whole
+from rapid.cluster import Cluster
+from rapid.errors import CallError, HandlerError, NotExecuted, SettingsError, StateError, WaitTimeout
+from rapid.log import log
+from rapid.messaging.exchange import Exchange, is_absent
+from rapid.messaging.inbox import Inbox
+from rapid.overlay.member import Endpoint, Member, as_endpoint
+from rapid.views.view import Evicted, QuorumLost, ViewChange, ViewGap
+
+if TYPE_CHECKING:
+    from rapid.runtime.feed import Changes
+
+SIZE_LIMIT = 64 * 1024 * 1024
+"""The most bytes of a message, a request or a response."""
+QUEUE_LIMIT = 64 * 1024 * 1024
+NAME_LIMIT = 255
+"""The most bytes in the name of a block."""
+ERROR_LIMIT = 1000
+"""The most characters of a handler's exception that reach the caller."""
+GREETING_TIMEOUT = 1.0
+"""Seconds that entering waits for a member that does not answer."""
+EXIT_TIMEOUT = 2.0
+"""Seconds that the end of the block waits for a listener without progress, and again for its own handlers."""
+WARNING_INTERVAL = 10.0
+"""Seconds between two warnings of one kind. The counters miss nothing."""
+
+_RESULT, _RAISED = b"\0", b"\1"
+_ANY_PROCESS = bytes(16)
+
+Handler = Callable[[Member, bytes], Awaitable[bytes | None] | bytes | None]
+
+
+class messages:  # noqa: N801 - it reads like a function: async with rapid.messages(...)
+    """Exchange messages with the members that are in a block of the same name. It needs no lease or quorum::
+
+        async def handle(sender: rapid.Member, payload: bytes) -> None:
+            cache.pop(payload, None)
+
+        async with rapid.messages(cluster, "cache", handle, missed=cache.clear) as peers:
+            peers.publish(b"user:42")
+
+    A published message reaches each listener, this member included, **at most once and in its sender's
+    order**. Nothing is stored. Where a listener may lack a message, its ``missed`` is called, after the
+    sender's earlier messages and before its later ones.
+
+    Args:
+        cluster: The member, which must have started when the block is entered.
+        name: The topic, of at most 255 bytes. A member enters each name once at a time.
+        handle: ``handle(sender, payload)``, async or plain, gets each published message and each call. It
+            gets one sender's messages one after the other; other senders' messages and calls run
+            concurrently. Its result, bytes or None, is the response to a call. Without it the block only
+            sends.
+        missed: A function without arguments, async or plain. It is called after a gap in a sender's
+            messages, when a sender falls silent or a member is gone without saying that it has sent
+            everything, and when this member is evicted, loses the quorum or is closed.
+        queue_limit: The most bytes that wait to be sent, and again the most that wait for ``handle``. Each
+            message counts 128 bytes more than its payload. Beyond the limit the oldest are dropped.
+
+    Raises:
+        SettingsError: An argument is not valid.
+        StateError: The block is entered before the member has started, a second time, or while this member
+            is in another block of this name.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        name: str,
+        handle: Handler | None = None,
+        *,
+        missed: Callable[[], object] | None = None,
+        queue_limit: int = QUEUE_LIMIT,
+    ) -> None:
+        if not isinstance(cluster, Cluster):
+            advice = "for threads use rapid.blocking.messages"
+            raise SettingsError("cluster", f"expected a rapid.Cluster, not {cluster!r}; {advice}")
+        if not isinstance(name, str) or not name.isprintable() or len(name.encode()) > NAME_LIMIT:
+            raise SettingsError("name", f"{name!r:.80}; take printable text of at most {NAME_LIMIT} bytes")
+        if handle is not None:
+            require_callable("handle", handle, "a function of a sender and a payload")
+        if missed is not None:
+            require_callable("missed", missed, "a function without arguments")
+        require_whole("queue_limit", queue_limit, 1)
+        self._cluster = cluster
+        self._name = name
+        self._handle = handle
+        self._missed = missed
+        self._queue_limit = queue_limit
+        self._entered = self._open = False
+        self._tasks: dict[asyncio.Task[Any], None] = {}
+        self._calls: dict[asyncio.Task[Any], None] = {}
+        self._warned: dict[str, float] = {}
+
+    def __repr__(self) -> str:
+        return f"messages({self._name!r})"
+
+    async def __aenter__(self) -> Self:
+        if self._entered:
+            raise StateError("this block can be entered once; make a new one")
+        self._cluster._require_member()
+        client = self._client = self._cluster.lease_client
+        self._loop, self._context = asyncio.get_running_loop(), copy_context()
+        me = Member(self._cluster.endpoint, self._cluster.node_id)
+        self._inbox = Inbox(me, self._queue_limit, self._deliver, self._report_gap, self._spawn)
+        self._exchange = Exchange(
+            client,
+            service := f"publish:{self._name}",
+            self._inbox,
+            self._queue_limit,
+            self._spawn,
+            self._report_drop,
+            listens=self._handle is not None,
+        )
+        with ExitStack() as stack:
+            try:
+                stack.callback(client.member.calls.serve(service, self._exchange.answer))
+            except StateError:
+                raise StateError(f"this member is already in {self!r}; share that block") from None
+            if self._handle is not None:
+                stack.callback(client.member.calls.serve(f"ask:{self._name}", self._answer))
+            stack.callback((changes := self._cluster.changes()).close)
+            stack.callback(self._exchange.stop)
+            self._services = stack.pop_all()
+        self._entered = self._open = True
+        self._spawn(self._follow(changes))
+        self._spawn(self._exchange.keep_alive())
+        try:
+            await self._exchange.greet(GREETING_TIMEOUT)
+        except BaseException:
+            await self._stop()
+            raise
+        self._inbox.entering = False
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> None:
+        """Send what was published, and let the handlers finish what has arrived."""
+        self._open = False
+        if kind is GeneratorExit or not self._cluster._is_mine:  # nothing can be awaited
+            return
+        try:
+            await self._exchange.finish(EXIT_TIMEOUT)
+            self._services.close()
+            if running := [*self._inbox.tasks, *self._calls]:
+                await asyncio.wait(running, timeout=EXIT_TIMEOUT)
+        finally:
+            await self._stop()
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        """The listeners, in the order of the view. A member that has not answered yet counts as one."""
+        if not self._open:
+            return ()
+        peers, me = self._exchange.peers, self._cluster.endpoint
+
+        def listens(member: Member) -> bool:
+            if member.endpoint == me:
+                return self._handle is not None
+            peer = peers.get(member.endpoint)
+            return peer is None or peer.member.node_id != member.node_id or (peer.present and peer.listens)
+
+        return tuple(filter(listens, self._cluster.view.members))
+
+    def publish(self, payload: bytes) -> None:
+        """Send a message to all listeners, this member included. It never waits; any thread may call it.
+
+        Raises:
+            StateError: The block is not entered, or the member is closed.
+            TypeError: The payload is not bytes.
+            ValueError: The payload exceeds 64 MiB.
+        """
+        self._require_open()
+        if self._client.closed:
+            raise StateError("the member is closed")
+        self._exchange.publish(_checked("the payload", payload))
+
+    async def flush(self, timeout: float | None = 10.0) -> None:  # noqa: ASYNC109 - as in rapid.blocking
+        """Wait until each listener has received the messages so far, or is gone. It paces a fast publisher.
+
+        Raises:
+            WaitTimeout: A listener has not confirmed them in time. They are still being sent.
+            StateError: The block is not entered, or has ended meanwhile.
+        """
+        require_timeout(timeout)
+        self._require_open()
+        if not await self._exchange.flush(inf if timeout is None else timeout):
+            self._require_open()
+            self._cluster._require_member()
+            raise WaitTimeout(f"timed out after {timeout} s waiting for the listeners of {self!r}")
+
+    async def call(
+        self,
+        member: Member | Endpoint | str,
+        payload: bytes,
+        timeout: float | None = 10.0,  # noqa: ASYNC109 - the error says whether the handler ran
+    ) -> bytes:
+        """Run the handler of one member, which may be this one, at most once, and return its response.
+
+        Calls are not ordered, among each other or with published messages.
+
+        Args:
+            member: A :class:`Member`, which means that very process, or the address of a member.
+            payload: The request, of at most 64 MiB.
+            timeout: Seconds to wait; None for ever.
+
+        Raises:
+            NotExecuted: The handler did not run, for instance because the member is not in the block;
+                :class:`Overloaded` when a limit was reached.
+            OutcomeUnknown: The handler may have run.
+            HandlerError: The handler raised an exception.
+            StateError: The block is not entered.
+        """
+        require_timeout(timeout)
+        self._require_open()
+        payload = _checked("the payload", payload)
+        at, node_id = (
+            (member.endpoint, member.node_id) if isinstance(member, Member) else (as_endpoint(member), None)
+        )
+        if (member if node_id else at) not in self._cluster.view:
+            raise NotExecuted(f"the call to {at} was not executed: that member is not in the view")
+        request = (node_id or _ANY_PROCESS) + payload
+        response = await self._client.member.calls.request(at, f"ask:{self._name}", request, timeout)
+        if response[:1] == _RESULT:
+            return response[1:]
+        raise HandlerError(f"the handler of {self!r} on {at} raised {response[1:].decode(errors='replace')}")
+
+    async def gather(
+        self,
+        payload: bytes,
+        timeout: float | None = 10.0,  # noqa: ASYNC109 - members that answer in time are still reported
+        *,
+        members: Iterable[Member] | None = None,
+    ) -> dict[Member, bytes | CallError]:
+        """Call all listeners at once, and return the response or the :class:`CallError` of each.
+
+        Args:
+            payload: The request, of at most 64 MiB.
+            timeout: Seconds to wait for each member; None for ever.
+            members: The members to call in place of the listeners. Each of them gets an entry.
+
+        Raises:
+            StateError: The block is not entered.
+        """
+        require_timeout(timeout)
+        self._require_open()
+        payload = _checked("the payload", payload)
+
+        async def ask(member: Member) -> bytes | CallError:
+            try:
+                return await self.call(member, payload, timeout)
+            except CallError as error:
+                return error
+
+        asked = self.members if members is None else tuple(members)
+        return {
+            member: outcome
+            for member, outcome in zip(asked, await asyncio.gather(*map(ask, asked)), strict=True)
+            if members is not None or isinstance(outcome, bytes) or not is_absent(outcome)
+        }
+
+    def _require_open(self) -> None:
+        self._cluster._require_same_process()
+        if not self._open:
+            raise StateError(f"{self!r} can be used only within its block")
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        # not through the loop's factory: an eager task would run before its creator has noted it
+        task = asyncio.Task(coroutine, loop=self._loop, context=self._context.copy())
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
+        return task
+
+    async def _stop(self) -> None:
+        self._open = False
+        self._services.close()
+        if tasks := [*self._tasks, *self._calls]:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks, timeout=EXIT_TIMEOUT)
+
+    async def _follow(self, changes: Changes) -> None:
+        try:
+            async for change in changes:
+                self._exchange.follow_view()
+                match change:
+                    case ViewChange(removed=removed):
+                        for gone in removed:
+                            if gone.endpoint != self._cluster.endpoint:
+                                self._inbox.remove(gone)
+                    case ViewGap():
+                        self._inbox.notify("this member has skipped views")
+                    case Evicted():
+                        self._inbox.notify("this member was evicted")
+                    case QuorumLost():
+                        self._inbox.notify("this member has lost the quorum")
+        except StateError:  # the member has failed, and has logged why
+            pass
+        self._exchange.wake()
+        if self._open:
+            self._inbox.notify("this member is closed")
+
+    async def _answer(self, at: Endpoint, request: bytes) -> bytes:
+        sender, meant = self._cluster.view.member(at), request[: len(_ANY_PROCESS)]
+        if sender is None:
+            raise NotExecuted(f"{at} is not in its view")
+        if meant not in (_ANY_PROCESS, self._cluster.node_id):
+            raise NotExecuted("another process has that address now")
+        task = asyncio.current_task()
+        assert task is not None, "each request has a task"
+        assert self._handle is not None, "only a block with a handler takes calls"
+        self._calls[task] = None
+        try:
+            result = self._handle(sender, request[len(_ANY_PROCESS) :])
+            response = await result if inspect.isawaitable(result) else result
+            return _RESULT + (b"" if response is None else _checked("the response", response))
+        except Exception as error:
+            self._report_failure("calls_failed", error)
+            return _RAISED + f"{type(error).__name__}: {error}"[:ERROR_LIMIT].encode(errors="replace")
+        finally:
+            del self._calls[task]
+
+    async def _deliver(self, sender: Member, payload: bytes) -> None:
+        assert self._handle is not None, "only a block with a handler listens"
+        await self._run(self._handle, sender, payload)
+
+    async def _report_gap(self, sender: Member, reason: str) -> None:
+        if self._handle is None:
+            return
+        if self._may_warn("message_gaps"):
+            log.warning(
+                "messages may have been missed", block=repr(self), peer=str(sender.endpoint), reason=reason
+            )
+        if self._missed is not None:
+            await self._run(self._missed)
+
+    async def _run(self, function: Callable[..., object], *arguments: object) -> None:
+        try:
+            result = function(*arguments)
+            if result is not None and inspect.isawaitable(result):
+                await result
+        except (Exception, asyncio.CancelledError) as error:
+            # a handler that awaits a cancelled task must not end the deliveries
+            if (task := asyncio.current_task()) is not None and task.cancelling():
+                raise
+            self._report_failure("messages_failed", error)
+
+    def _report_drop(self, listener: Member, count: int) -> None:
+        if self._may_warn("messages_dropped"):
+            log.warning(
+                "a listener has not taken messages in time", block=repr(self), peer=str(listener.endpoint)
+            )
+
+    def _report_failure(self, counter: str, error: BaseException) -> None:
+        if self._may_warn(f"{counter} {type(error).__name__}"):
+            log.report(logging.ERROR, "a handler of messages failed", block=repr(self), exc_info=error)
+
+    def _may_warn(self, kind: str) -> bool:
+        now = self._loop.time()
+        if now < self._warned.get(kind, -inf) + WARNING_INTERVAL:
+            return False
+        self._warned[kind] = now
+        return True
+
+
+def _checked(what: str, data: object) -> bytes:
+    if not isinstance(data, bytes | bytearray | memoryview):
+        raise TypeError(f"{what} must be bytes, not {type(data).__name__}")
+    data = bytes(data)
+    if len(data) > SIZE_LIMIT:
+        raise ValueError(f"{what} has {len(data)} bytes, and the limit is {SIZE_LIMIT}")
+    return data

@@ -1,0 +1,79 @@
+"""The block ``rapid.blocking.messages``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Iterable
+from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
+
+from rapid.errors import CallError
+from rapid.overlay.member import Endpoint, Member
+
+if TYPE_CHECKING:
+    from rapid.blocking import Cluster
+
+Result = TypeVar("Result")
+
+
+class messages:  # noqa: N801 - it reads like a function: with blocking.messages(...)
+    """Exchange messages with other members: ``with blocking.messages(cluster, "cache", handle) as peers:``.
+
+    This is :class:`rapid.messages` for threads, with the same arguments and promises. ``handle`` and
+    ``missed`` are plain functions. Each call of them has a thread of its own, so protect shared state with a
+    lock. One sender's published messages are handled one after the other.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        name: str,
+        handle: Callable[[Member, bytes], bytes | None] | None = None,
+        *,
+        missed: Callable[[], object] | None = None,
+        queue_limit: int = 64 * 1024 * 1024,
+    ) -> None:
+        from rapid.blocking import _Block, _member, _on_thread
+        from rapid.messaging import block  # imported lazily for a faster start
+
+        member = _member(cluster)
+        self._messages = block.messages(
+            member,
+            name,
+            _on_thread("handle", handle, stops=False),
+            missed=_on_thread("missed", missed, stops=False),
+            queue_limit=queue_limit,
+        )
+        self._block = _Block(member, self._messages)
+
+    def __enter__(self) -> Self:
+        self._block.__enter__()
+        return self
+
+    def __exit__(self, *exception: Any) -> None:
+        """Send what was published, and wait for the handlers. Nothing happens in a forked child."""
+        self._block.__exit__(*exception)
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        """As :attr:`rapid.messages.members`; it never blocks."""
+        return self._messages.members
+
+    def publish(self, payload: bytes) -> None:
+        """As :meth:`rapid.messages.publish`; it never blocks."""
+        self._messages.publish(payload)
+
+    def flush(self, timeout: float | None = 10.0) -> None:
+        """As :meth:`rapid.messages.flush`."""
+        self._wait(lambda: self._messages.flush(timeout))
+
+    def call(self, member: Member | Endpoint | str, payload: bytes, timeout: float | None = 10.0) -> bytes:
+        """As :meth:`rapid.messages.call`."""
+        return self._wait(lambda: self._messages.call(member, payload, timeout))
+
+    def gather(
+        self, payload: bytes, timeout: float | None = 10.0, *, members: Iterable[Member] | None = None
+    ) -> dict[Member, bytes | CallError]:
+        """As :meth:`rapid.messages.gather`."""
+        return self._wait(lambda: self._messages.gather(payload, timeout, members=members))
+
+    def _wait(self, call: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
+        return cast("Result", self._block._call(cast("Any", call)))

@@ -1,0 +1,336 @@
+"""Finds the members that have entered a block of the same name, and exchanges batches with them.
+
+Blocks greet each other over the call transport. Offers in the metadata would need a quorum, and would cost a
+view change at each entry and exit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from rapid.errors import CallError, NotExecuted, WireError
+from rapid.messaging.backlog import Backlog
+from rapid.messaging.batch import LAST, LISTENS, Batch
+from rapid.overlay.member import Endpoint, Member
+from rapid.runtime.environment import environment
+from rapid.transport.mailbox import Mailbox
+
+if TYPE_CHECKING:
+    from rapid.messaging.inbox import Inbox
+    from rapid.runtime.lease_client import LeaseClient
+
+HEARTBEAT = 3.0
+"""Seconds between the batches to an idle listener."""
+HEARTBEATS_PER_SECOND = 10.0
+"""With many listeners the heartbeats slow down to this rate in all."""
+FIRST_PAUSE, LONGEST_PAUSE = 0.02, 1.0
+"""Seconds between the attempts to send a batch."""
+SLOWEST_LINK = 100_000
+"""Bytes per second that the timeout of a batch allows for."""
+
+_ABSENT = ("it does not offer ", "it serves no calls", "' has stopped")
+"""How the transport of each release says that a member has no such service."""
+_farewells: set[asyncio.Task[None]] = set()
+
+
+def is_absent(error: CallError) -> bool:
+    """Return whether a call failed because its receiver is not in the block."""
+    return isinstance(error, NotExecuted) and any(words in str(error) for words in _ABSENT)
+
+
+class Peer:
+    """Another member of the view, and how far its block has got in this one's messages."""
+
+    def __init__(self, member: Member, position: int) -> None:
+        self.member = member
+        self.position = position
+        """The number of the first message that it has not confirmed."""
+        self.session = 0
+        """The session of its block; 0 until it has answered."""
+        self.present = True
+        """False once it is known not to be in the block. It greets this member when it enters."""
+        self.listens = True
+        self.greeted = False
+        """Whether it has answered, and so knows of this block or has none."""
+        self.finished = False
+        """Whether it has confirmed the last batch."""
+        self.due = True
+        """Whether it needs a batch even when there is no message."""
+        self.task: asyncio.Task[None] | None = None
+
+
+class Exchange:
+    """Keeps one batch in flight to each listener, and repeats it until it is confirmed.
+
+    A single batch keeps the order, which the transport does not: small calls overtake large ones.
+    """
+
+    def __init__(
+        self,
+        client: LeaseClient,
+        service: str,
+        inbox: Inbox,
+        limit: int,
+        spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
+        dropped: Callable[[Member, int], None],
+        *,
+        listens: bool,
+    ) -> None:
+        self.peers: dict[Endpoint, Peer] = {}
+        self._client = client
+        self._service = service
+        self._inbox = inbox
+        self._spawn = spawn
+        self._dropped = dropped
+        self._listens = listens
+        self._session = environment().random.getrandbits(63) + 1
+        self._backlog = Backlog(limit)
+        self._loop = asyncio.get_running_loop()
+        self._mailbox = Mailbox(self._loop)
+        self._view: object = None
+        self._heartbeat = HEARTBEAT
+        self._own_position = 0
+        self._scheduled = self._closing = self._stopped = False
+        self._releasing = False
+        self._waiters: list[asyncio.Future[None]] = []
+
+    def publish(self, payload: bytes) -> None:
+        """Queue a message for all listeners. Thread-safe."""
+        self._backlog.append(payload)
+        if not self._scheduled:
+            self._scheduled = True
+            if asyncio._get_running_loop() is self._loop:
+                self._loop.call_soon(self._send_all)
+            else:
+                self._mailbox.post(self._send_all)
+
+    def follow_view(self) -> None:
+        """Greet the members that are new in the newest view, and give up those that are gone."""
+        view, me = self._client.view, self._client.member.endpoint
+        if view is None or view is self._view or self._stopped:
+            return
+        self._view, former = view, self.peers
+        self.peers = {}
+        for member in view.members:
+            if member.endpoint == me:
+                self._me = member
+            elif (peer := former.get(member.endpoint)) and peer.member.node_id == member.node_id:
+                peer.member = member
+                self.peers[member.endpoint] = former.pop(member.endpoint)
+            else:
+                self.peers[member.endpoint] = peer = Peer(member, self._backlog.end)
+                self._start(peer)
+        for peer in former.values():
+            if peer.task is not None:
+                peer.task.cancel()
+        self.wake()
+
+    async def keep_alive(self) -> None:
+        """Send heartbeats, and watch for those of the others."""
+        while True:
+            await asyncio.sleep(self._heartbeat)
+            self._inbox.check_silence(self._loop.time())
+            present = [peer for peer in self.peers.values() if peer.present]
+            self._heartbeat = max(HEARTBEAT, len(present) / HEARTBEATS_PER_SECOND)
+            for peer in present:
+                peer.due |= peer.listens
+                self._start(peer)
+
+    async def answer(self, sender: Endpoint, request: bytes) -> bytes:
+        """Take a batch, and tell its sender where this block's messages for it begin."""
+        self.follow_view()
+        if (peer := self.peers.get(sender)) is None:
+            raise NotExecuted(f"{sender} is not in its view")
+        self._learn(peer, self._decode(request))
+        return self._compose(peer, max(peer.position, self._backlog.start), []).encode()
+
+    async def greet(self, seconds: float) -> None:
+        """Wait until each member has answered, so that its later messages come here."""
+        self.follow_view()
+        await self._until(lambda: all(peer.greeted for peer in self.peers.values()), seconds)
+
+    async def flush(self, seconds: float) -> bool:
+        """Wait until each listener has confirmed the messages so far, and return whether they have."""
+        end = self._backlog.end
+        self._send_all()
+        return await self._until(lambda: self._confirmed() >= end, seconds)
+
+    async def finish(self, patience: float) -> None:
+        """Send the remaining messages and the last batch, for as long as any listener makes progress."""
+        self._closing = True
+        self._send_all()
+
+        def unfinished() -> list[tuple[Endpoint, int]]:
+            return [(at, one.position) for at, one in self.peers.items() if one.present and not one.finished]
+
+        def differs(before: object) -> bool:
+            return unfinished() != before
+
+        while (left := unfinished()) and await self._until(partial(differs, left), patience):
+            pass
+
+    def stop(self) -> None:
+        """Send nothing more, except that listeners that lack messages learn so."""
+        self._stopped = True
+        self.wake()
+        end = self._backlog.end
+        for peer in self.peers.values():
+            if peer.present and peer.listens and peer.position < end:
+                self._dropped(peer.member, end - peer.position)
+                last = Batch(self._session, 0, end, HEARTBEAT, LAST).encode()
+                self._client.member.call(
+                    partial(_bid_farewell, self._client, peer.member, self._service, last)
+                )
+        self._backlog.release(end)
+
+    def _send_all(self) -> None:
+        self._scheduled = False
+        if self._stopped:
+            return
+        self.follow_view()
+        for peer in self.peers.values():
+            self._start(peer)
+        while self._listens and self._own_position < self._backlog.end:
+            first, payloads = self._backlog.read(self._own_position)
+            self._own_position = first + len(payloads)
+            self._inbox.accept(self._me, Batch(self._session, 0, first, inf, 0, payloads), 0.0)
+        self.wake()
+
+    def _start(self, peer: Peer) -> None:
+        if peer.task is None and not self._stopped and self._needs_batch(peer):
+            peer.task = self._spawn(self._send(peer))
+
+    def _needs_batch(self, peer: Peer) -> bool:
+        if not peer.present or peer.finished:
+            return False
+        return peer.due or self._closing or (peer.listens and peer.position < self._backlog.end)
+
+    async def _send(self, peer: Peer) -> None:
+        pause = FIRST_PAUSE
+        try:
+            while self._needs_batch(peer) and not self._client.closed:
+                if await self._send_batch(peer):
+                    pause = FIRST_PAUSE
+                    self.wake()
+                else:
+                    peer.due = True
+                    await asyncio.sleep(pause)
+                    pause = min(2 * pause, LONGEST_PAUSE)
+        finally:
+            peer.task = None
+
+    async def _send_batch(self, peer: Peer) -> bool:
+        """Send the next batch, and return whether an answer came."""
+        peer.due, session = False, peer.session
+        if not peer.listens:
+            peer.position = self._backlog.end
+        # a greeting has no messages: a repeated batch must not reach a second block at that address
+        first, payloads = self._backlog.read(peer.position) if session else (peer.position, [])
+        if first > peer.position:
+            self._dropped(peer.member, first - peer.position)
+            peer.position = first
+        batch = self._compose(peer, first, payloads)
+        request = batch.encode()
+        timeout = 2 * HEARTBEAT + len(request) / SLOWEST_LINK
+        try:
+            response = await self._client.member.calls.request(
+                peer.member.endpoint, self._service, request, timeout
+            )
+            answer = self._decode(response)
+        except CallError as error:
+            if not is_absent(error):
+                return False
+            if peer.session == session:  # otherwise it has entered meanwhile
+                peer.present, peer.greeted = False, True
+            return True
+        if peer.session not in (session, answer.session):  # a later block has greeted meanwhile
+            return True
+        self._learn(peer, answer)
+        if session in (0, answer.session):
+            peer.position = max(peer.position, first + len(payloads))
+            peer.finished = bool(batch.flags & LAST)
+        return peer.session == answer.session
+
+    def _compose(self, peer: Peer, first: int, payloads: list[bytes]) -> Batch:
+        last = self._closing and first + len(payloads) == self._backlog.end
+        flags = LISTENS * self._listens | LAST * last
+        return Batch(self._session, peer.session, first, self._heartbeat, flags, payloads)
+
+    def _decode(self, data: bytes) -> Batch:
+        try:
+            return Batch.decode(data)
+        except WireError:
+            self._client.member.count("malformed:call")
+            raise NotExecuted("the batch is malformed") from None
+
+    def _learn(self, peer: Peer, batch: Batch) -> None:
+        """Take a request or a response of a peer."""
+        # the last batch of an earlier block may come after the greeting of its successor
+        if batch.session != peer.session and not (peer.session and batch.flags & LAST):
+            if peer.session or not peer.present:  # a new block gets what is published from now on
+                peer.position = self._backlog.end
+            peer.session, peer.present, peer.finished = batch.session, True, False
+        if batch.session == peer.session:
+            peer.listens = bool(batch.flags & LISTENS)
+            peer.present &= not batch.flags & LAST
+        if self._listens:
+            if batch.addressee not in (0, self._session):  # for an earlier block on this member
+                batch = batch._replace(first=batch.first + len(batch.payloads), payloads=())
+            self._inbox.accept(peer.member, batch, self._loop.time())
+        if not (peer.greeted and peer.present):
+            peer.greeted = True
+            self.wake()
+        self._start(peer)
+
+    def _confirmed(self) -> int:
+        """Return the number of the first message that a listener still needs."""
+        own = self._own_position if self._listens else self._backlog.end
+        return min([own, *(one.position for one in self.peers.values() if one.present and one.listens)])
+
+    def wake(self) -> None:
+        """Free the confirmed messages, and have the waiting calls look again."""
+        # once for all confirmations of this turn, because each look costs a step for each peer
+        if not self._releasing:
+            self._releasing = True
+            self._loop.call_soon(self._release)
+
+    def _release(self) -> None:
+        self._releasing = False
+        self._backlog.release(self._confirmed())
+        waiters, self._waiters = self._waiters, []
+        for waiter in waiters:
+            if not waiter.done():
+                waiter.set_result(None)
+
+    async def _until(self, condition: Callable[[], bool], seconds: float) -> bool:
+        try:
+            async with asyncio.timeout(None if seconds == inf else seconds):
+                while not condition():
+                    if self._stopped or self._client.closed:
+                        return False
+                    self._waiters.append(waiter := self._loop.create_future())
+                    await waiter
+        except TimeoutError:
+            return False
+        return True
+
+
+def _bid_farewell(client: LeaseClient, member: Member, service: str, last: bytes) -> None:
+    """Repeat the last batch of a block on the library's thread, which outlasts the block's event loop."""
+
+    async def repeat() -> None:
+        while not client.closed and client.view is not None and member in client.view:
+            try:
+                await client.member.calls.request(member.endpoint, service, last, 2 * HEARTBEAT)
+            except CallError as error:
+                if not is_absent(error) and not client.closed:
+                    await asyncio.sleep(LONGEST_PAUSE / 2)
+                    continue
+            return
+
+    _farewells.add(task := asyncio.get_running_loop().create_task(repeat()))
+    task.add_done_callback(_farewells.discard)

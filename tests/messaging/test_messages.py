@@ -1,0 +1,171 @@
+"""The promises of rapid.messages."""
+
+import threading
+
+import pytest
+
+import rapid
+from rapid.messaging.batch import Batch
+from rapid.testing import Network
+from tests.messaging.listeners import MISSED, Listener, listening, numbers
+
+
+@pytest.fixture
+async def network():
+    async with Network() as network:
+        yield network
+
+
+async def test_each_listener_gets_all_that_is_published_once_its_block_is_entered(network):
+    members = await network.start(4)
+    version = members[0].view.version
+    async with listening(members[:3]) as all_three:
+        for payload in numbers(5000):
+            all_three[0].peers.publish(payload)
+        await network.until(lambda: all(len(one.events) >= 5000 for one in all_three))
+        assert [one.events for one in all_three] == [numbers(5000)] * 3
+        assert {member.endpoint for member in all_three[0].peers.members} == {m.endpoint for m in members[:3]}
+    assert members[0].view.version == version
+
+
+async def test_a_late_listener_has_missed_nothing(network):
+    a, b = await network.start(2)
+    async with Listener(a) as early:
+        early.peers.publish(b"before")
+        for _ in range(2):
+            async with Listener(b) as late:
+                early.peers.publish(b"after")
+                await network.until(lambda late=late: late.events)
+            assert late.events == [b"after"]
+            early.peers.publish(b"between")
+        await early.peers.flush()
+    assert MISSED not in early.events
+
+
+async def test_calls_name_their_sender_and_report_errors(network):
+    a, b, outside = await network.start(3)
+    async with listening([a, b]) as (first, _):
+        assert await first.peers.call(b.me, b"") == f"{a.endpoint} to {b.endpoint}".encode()
+        assert await first.peers.call(str(a.endpoint), b"") == f"{a.endpoint} to {a.endpoint}".encode()
+        with pytest.raises(rapid.HandlerError, match="KeyError: 'planted'"):
+            await first.peers.call(b.me, b"raise")
+        with pytest.raises(rapid.NotExecuted, match="was not executed"):
+            await first.peers.call(outside.me, b"")
+        with pytest.raises(rapid.NotExecuted, match="not in the view"):
+            await first.peers.call(rapid.Member(b.endpoint, a.node_id), b"")
+        assert set(await first.peers.gather(b"")) == {a.me, b.me}
+        asked = await first.peers.gather(b"", members=a.view.members)
+        assert isinstance(asked[outside.me], rapid.NotExecuted)
+
+
+async def test_a_silent_member_delays_nobody_and_gets_its_messages_late(network):
+    async with listening(await network.start(3)) as (a, b, silent):
+        network.partition(silent.cluster)
+        for payload in numbers(100):
+            a.peers.publish(payload)
+        await network.until(lambda: len(b.events) == 100, timeout=0.5)
+        replies = await a.peers.gather(b"?", timeout=0.1)
+        assert isinstance(replies[silent.cluster.me], rapid.CallError)
+        assert isinstance(replies[b.cluster.me], bytes)
+        with pytest.raises(rapid.WaitTimeout):
+            await a.peers.flush(0.05)
+        network.heal()
+        await network.until(lambda: b"99" in silent.events)
+        assert [one for one in silent.events if one != b"?"] == numbers(100)
+
+
+async def test_an_overflow_at_the_sender_is_announced_before_the_next_message(network):
+    async with listening(await network.start(2), queue_limit=10_000) as (a, b):
+        for payload in numbers(100, size=1000):
+            a.peers.publish(payload)
+        await network.until(lambda: b.events[-1:] == numbers(1, 99, 1000))
+        assert b.events == a.events == [MISSED, *numbers(8, 92, 1000)]
+
+
+async def test_a_slow_handler_loses_messages_alone_and_is_told(network):
+    async with listening(await network.start(3), queue_limit=10_000) as (a, b, slow):
+        slow.gate.clear()
+        for payload in numbers(30, size=1000):
+            a.peers.publish(payload)
+            await a.peers.flush()
+        slow.gate.set()
+        await network.until(lambda: slow.events[-1:] == b.events[-1:] == numbers(1, 29, 1000))
+        assert b.events == numbers(30, size=1000)
+        first, gap, *rest = slow.events
+        assert (first, gap, rest) == (b.events[0], MISSED, b.events[-len(rest) :])
+        assert len(rest) < 10
+
+
+async def test_a_crash_is_announced_and_an_orderly_leave_is_not(network):
+    a, b, c, d = await network.start(4)
+    async with Listener(a) as stays, Listener(c):
+        async with rapid.messages(b, "topic") as script:
+            assert b.me not in stays.peers.members
+            script.publish(b"last words")
+        await b.leave()
+        await network.until(lambda: a.view.size == 3)
+        stays.peers.publish(b"mark")
+        await network.until(lambda: b"mark" in stays.events)
+        assert stays.events == [b"last words", b"mark"]
+        await network.crash(c)
+        await network.until(lambda: MISSED in stays.events)
+    assert d.me is not None
+
+
+async def test_messages_need_no_quorum(network):
+    a, b, *others = await network.start(4)
+    await network.crash(*others)
+    await network.until(lambda: a.status.state is rapid.MemberState.QUORUM_LOST)
+    async with listening([a, b]) as (first, second):
+        first.peers.publish(b"hello")
+        await network.until(lambda: b"hello" in second.events)
+        assert await second.peers.call(a.me, b"")
+
+
+async def test_an_evicted_member_is_told_and_goes_on_without_duplicates(network):
+    async with listening(await network.start(3)) as (a, _, c):
+        network.partition(c.cluster)
+        c.peers.publish(b"from outside")
+        await network.until(lambda: a.cluster.view.size == 2)
+        a.peers.publish(b"lost")
+        network.heal()
+        await network.until(lambda: a.cluster.view.size == 3 and c.cluster.me in a.cluster.view)
+        a.peers.publish(b"again")
+        await network.until(lambda: b"again" in c.events and b"from outside" in a.events)
+        assert c.events[-2:] == [MISSED, b"again"]
+        assert b"lost" not in c.events
+        assert a.events.count(b"from outside") == 1
+
+
+async def test_a_failing_handler_is_counted_and_gets_the_next_message(network):
+    async with listening(await network.start(1)) as (a,):
+        a.peers.publish(b"raise")
+        thread = threading.Thread(target=a.peers.publish, args=(bytearray(b"next"),))
+        thread.start()
+        await network.until(lambda: a.events == [b"next"])
+        thread.join()
+
+
+async def test_misuse_is_refused(network):
+    (a,) = await network.start(1)
+    for arguments in [(a, b"name"), (a, "x" * 256), (a, "name", 5), (None, "name")]:
+        with pytest.raises(rapid.SettingsError):
+            rapid.messages(*arguments)
+    async with rapid.messages(a, "name") as peers:
+        with pytest.raises(TypeError, match="must be bytes"):
+            peers.publish("text")
+        with pytest.raises(ValueError, match="limit"):
+            peers.publish(bytes(64 * 1024 * 1024 + 1))
+        with pytest.raises(rapid.StateError, match="already"):
+            await rapid.messages(a, "name").__aenter__()
+    with pytest.raises(rapid.StateError, match="within its block"):
+        peers.publish(b"")
+
+
+def test_a_damaged_batch_is_refused():
+    batch = Batch(1, 2, 3, 1.0, 1, [b"one", b"", b"three"])
+    data = batch.encode()
+    assert Batch.decode(data) == batch
+    for damaged in [*(data[:end] for end in range(len(data))), data + b"x"]:
+        with pytest.raises(rapid.WireError):
+            Batch.decode(damaged)
