@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from math import inf
 
 from rapid.detection.cut_detector import CutDetector
@@ -81,6 +81,12 @@ class QuorumCheck:
             self._suspects[peer] = None
             self._search_at = min(self._search_at, now)
         self._reschedule()
+
+    def ended(self, node_ids: Container[NodeId]) -> None:
+        """Handle the proof that these processes have ended for good."""
+        self._roll.record_ended(node_ids)
+        self.cluster_ended = self._roll.has_ended
+        self.lost |= self.cluster_ended
 
     def draw_failing(self, detector: CutDetector, now: float) -> Sequence[Endpoint]:
         """Draw some of the voters that seem to have failed, to find out whether they have ended."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from rapid.consensus.quorum import classic_quorum
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, NodeId
@@ -12,8 +14,8 @@ class RollCall:
     """Sorts the processes of a configuration by their latest answers.
 
     A process is ``present`` in this configuration, ``ahead`` at a later version, or ``replaced`` when another
-    process answers at its address. All others are silent: they may live behind a broken link, so only an
-    operator may count them out.
+    process answers at its address or its end is proven otherwise. All others are silent: they may live
+    behind a broken link, so only an operator may count them out.
     """
 
     def __init__(self, configuration: Configuration) -> None:
@@ -45,6 +47,11 @@ class RollCall:
         """Record the answer of a process that is not a member of this cluster."""
         if self.replaces_voter(peer, node_id):
             self.replaced.add(peer)
+
+    def record_ended(self, node_ids: Container[NodeId]) -> None:
+        """Record the voters among these processes, which have ended for good."""
+        members = self.configuration.members
+        self.replaced.update(one.endpoint for one in members if one.votes and one.node_id in node_ids)
 
     @property
     def answering_voters(self) -> int:
