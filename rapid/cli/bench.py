@@ -23,6 +23,7 @@ from rapid.bench.runner import run_plans
 from rapid.bench.runs import Run, load
 from rapid.bench.store import FAILED, MISSING, SPOILED, Store
 from rapid.bench.testbed import open_testbed
+from rapid.cli.pairs import duration
 from rapid.errors import RapidError
 from rapid.simulation import Processors
 
@@ -145,13 +146,19 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--limit",
-        type=float,
+        type=duration,
         default=120.0,
         metavar="SECONDS",
         help="give up on a step after this long (%(default)g)",
     )
-    add("--settle", type=float, default=5.0, metavar="SECONDS", help="pause between two steps (%(default)g)")
-    add("--window", type=float, default=60.0, metavar="SECONDS", help="duration of idle (%(default)g)")
+    add(
+        "--settle",
+        type=duration,
+        default=5.0,
+        metavar="SECONDS",
+        help="pause between two steps (%(default)g)",
+    )
+    add("--window", type=duration, default=60.0, metavar="SECONDS", help="duration of idle (%(default)g)")
     add(
         "--fraction",
         type=float,
@@ -161,14 +168,14 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--fault",
-        type=float,
+        type=duration,
         default=80.0,
         metavar="SECONDS",
         help="duration of loss and flipflop (%(default)g)",
     )
     add(
         "--period",
-        type=float,
+        type=duration,
         default=20.0,
         metavar="SECONDS",
         help="how long flipflop drops packets, and then none (%(default)g)",

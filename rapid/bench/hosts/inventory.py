@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import codecs
 import ipaddress
+import re
 import shlex
 import sys
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -47,10 +50,13 @@ class Login:
 def read_inventory(file: Path) -> list[Login]:
     """Return the hosts in the inventory's order, without connecting. Raises RapidError if it is invalid."""
     require_ansible()
-    from rapid.bench.hosts.inventory_syntax import check_syntax
-
-    check_syntax(file)
+    try:
+        file.stat()
+    except OSError as problem:
+        raise RapidError(f"cannot read the inventory {file}: {problem.strerror}") from problem
     outcome = run_playbook("resolve", file, {})
+    if _is_invalid("\n".join(outcome.messages)):
+        raise RapidError("\n  ".join([f"invalid inventory {file}", *_explain(file, outcome.messages)]))
     if outcome.failures:
         raise HostError("\n".join(f"host {name}: {cause}" for name, cause in outcome.failures.items()))
     if not outcome.results:
@@ -65,6 +71,31 @@ def read_inventory(file: Path) -> list[Login]:
         except ValueError as problem:
             raise HostError(f"host {name}: {problem}") from problem
     return logins
+
+
+def _is_invalid(messages: str) -> bool:
+    """Return whether Ansible failed or dropped a section or a repeated name, of which it only warns."""
+    if re.search(r"\[ERROR\]|\[WARNING\]: Skipping (unexpected key|key|')", messages):
+        return True
+    files = re.findall(r"duplicate mapping key.*\s+Origin: (.*):\d+:\d+", messages)
+    # Ansible gives the same warning for a key that overrides one from a YAML merge
+    return any(not re.search("/(group|host)_vars/", f) and b"<<" not in Path(f).read_bytes() for f in files)
+
+
+def _explain(file: Path, messages: list[str]) -> list[str]:
+    """Return Ansible's messages without repetitions, after the causes that it does not name."""
+    causes = []
+    with suppress(OSError), file.open("rb") as opened:
+        start = opened.read(4)
+        if b"\0" in start:
+            causes.append("the file is not in UTF-8: save it in that encoding")
+        elif start.startswith(codecs.BOM_UTF8):
+            causes.append("the file begins with a byte order mark, which Ansible does not read in INI files")
+    if file.suffix in (".yml", ".yaml") and any("should be a dictionary" in line for line in messages):
+        causes.append("expected groups such as 'all:'; an INI file ends in .ini, or has no extension")
+    noise = r"no root 'plugin' key|<inventory plugin|<<< caused by|^Failed to parse inventory with"
+    lines = (re.sub(r"^\[WARNING\]: (Failed .* plugin: )?", "", line) for line in messages)
+    return [*causes, *dict.fromkeys(line for line in lines if not re.search(noise, line))]
 
 
 def _login(name: str, found: dict[str, Any]) -> Login:
@@ -82,6 +113,10 @@ def _login(name: str, found: dict[str, Any]) -> Login:
     if python.startswith("auto"):
         python = sys.executable if is_local else "python3"
     options = found["options"]
+    if "\ufeff" in name:
+        raise ValueError("the name begins with a byte order mark: save the inventory as UTF-8 without one")
+    if not is_local and re.search(r"[\s,;]", str(options["host"])):
+        raise ValueError("Ansible reads this as one name: give each host its own line, in YAML as 'NAME:'")
     return Login(
         name=name,
         ssh=() if is_local else _ssh_command(options),

@@ -23,6 +23,7 @@ _SETTINGS = {
     "ANSIBLE_PIPELINING": "true",
     "ANSIBLE_NOCOLOR": "true",
     "ANSIBLE_DEPRECATION_WARNINGS": "false",
+    "ANSIBLE_DUPLICATE_YAML_DICT_KEY": "warn",
     "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED": "true",
     "ANSIBLE_INVENTORY_UNPARSED_FAILED": "true",
     "PYTHONWARNINGS": "ignore",
@@ -62,6 +63,19 @@ def require_ansible() -> str:
     return path
 
 
+def _choose_plugins(inventory: Path) -> dict[str, str]:
+    """Return the settings with which Ansible picks a parser. A directory has Ansible's defaults."""
+    if inventory.is_dir():
+        return {}
+    # where the name tells the format, one parser only: the INI parser accepts some broken YAML
+    yaml = (".yml", ".yaml", ".json")
+    plugins = {".ini": "ini", ".toml": "toml", **dict.fromkeys(yaml, "auto,yaml")}
+    return {
+        "ANSIBLE_INVENTORY_ENABLED": plugins.get(inventory.suffix.lower(), "script,yaml,ini"),
+        "ANSIBLE_YAML_FILENAME_EXT": ",".join({*yaml, inventory.suffix or ".yml"}),
+    }
+
+
 def run_playbook(name: str, inventory: Path, variables: Mapping[str, object]) -> Outcome:
     """Run a playbook of this package. At KeyboardInterrupt, Ansible has ended before this returns."""
     path = require_ansible()
@@ -76,9 +90,7 @@ def run_playbook(name: str, inventory: Path, variables: Mapping[str, object]) ->
             "ANSIBLE_HOST_KEY_CHECKING": os.environ.get("ANSIBLE_HOST_KEY_CHECKING", "true"),
             "ANSIBLE_HOME": scratch,
             "ANSIBLE_SSH_CONTROL_PATH_DIR": scratch,
-            # one parser only: the INI parser accepts some broken YAML
-            "ANSIBLE_INVENTORY_ENABLED": "ini" if inventory.suffix.lower() == ".ini" else "yaml",
-            "ANSIBLE_YAML_FILENAME_EXT": ",".join({".yml", ".yaml", ".json", inventory.suffix or ".yml"}),
+            **_choose_plugins(inventory),
         }
         running = thread.submit(
             ansible_runner.run,

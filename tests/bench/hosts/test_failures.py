@@ -37,7 +37,8 @@ def fill(file: Path) -> None:
 def test_a_malformed_inventory(lab: Lab, tmp_path: Path) -> None:
     broken = lab.inventory().replace("host3:\n      ansible_host:", "host3:")
     output = lab.start(BOOTSTRAP, tmp_path, broken).finish(2)
-    assert "invalid inventory hosts.yml, line 7: host host3: found '10.77.0.3'" in output
+    assert "invalid inventory hosts.yml" in output
+    assert "10.77.0.3" in output
 
 
 def test_every_unusable_host_is_named_with_its_cause(lab: Lab, tmp_path: Path) -> None:
