@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import asynccontextmanager
 
 import rapid
@@ -20,11 +19,10 @@ async def working(
     cluster: rapid.Cluster, path: str, work: Work, say: Callable[[str], object] = print
 ) -> AsyncIterator[rapid.shards[str]]:
     """Work on what is placed on this member. No two members ever work on the same shard at the same time."""
-    # the executor waits for a running solve: closing a connection that a thread uses can crash Python
-    with placement(path) as policy, ThreadPoolExecutor(1) as solver:
+    with placement(path) as policy:
         async with (
             # no exclusive work: the database refuses what an earlier leader writes, and all wait for the plan
-            rapid.singleton(cluster, Placing(cluster, policy, solver, say), name="placement"),
+            rapid.singleton(cluster, Placing(cluster, policy, say), name="placement"),
             rapid.shards(cluster, Placed[str](path, "shards"), work) as shards,
         ):
             yield shards
@@ -33,24 +31,20 @@ async def working(
 class Placing:
     """What the leader runs, for :class:`rapid.singleton`."""
 
-    def __init__(
-        self, cluster: rapid.Cluster, placement: Placement, solver: Executor, say: Callable[[str], object]
-    ) -> None:
+    def __init__(self, cluster: rapid.Cluster, placement: Placement, say: Callable[[str], object]) -> None:
         self._cluster = cluster
         self._placement = placement
-        self._solver = solver
         self._say = say
 
     async def __call__(self, token: rapid.FencingToken) -> None:
         """Place all shards anew for each view."""
-        in_thread = asyncio.get_running_loop().run_in_executor
         async for change in self._cluster.changes():
             if isinstance(change, rapid.ViewChange | rapid.ViewGap):
                 try:
-                    plan = await in_thread(self._solver, self._placement.place, token, change.view)
+                    plan = await asyncio.to_thread(self._placement.place, token, change.view)
                 except (Infeasible, SolveTimeout, DataError) as problem:
                     self._say(f"view {change.view.version}: {problem}")
-                    await in_thread(self._solver, self._placement.keep, token, change.view)
+                    await asyncio.to_thread(self._placement.keep, token, change.view)
                 else:
                     if plan is not None:
                         self._say(described(change.view, plan))

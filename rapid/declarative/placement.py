@@ -15,6 +15,7 @@ from rapid.declarative.policy import PolicySource
 from rapid.declarative.stored import create_tables, require_format
 from rapid.declarative.tables import Snapshot
 from rapid.protocol.lease.offers import is_idle
+from rapid.runtime.thread_calls import keep_block_open
 from rapid.views.token import FencingToken
 from rapid.views.view import View
 
@@ -68,6 +69,7 @@ class Placement:
         """Place all items on the members of a view, and write the plan with the token, in one transaction.
 
         This blocks: call it on a thread, not on an event loop. After an error the database is unchanged.
+        The block of a singleton that calls it through ``asyncio.to_thread`` ends only after the call.
 
         Args:
             token: The leader's token, as :class:`rapid.singleton` passes it.
@@ -83,7 +85,7 @@ class Placement:
             DataError: A value cannot be calculated with.
             StateError: The connection has an open transaction, which stays open.
         """
-        with self._transaction() as db:
+        with self._transaction(token) as db:
             if not self._pass_fence(token, view):
                 return None
             gone = self._members.write(db, [member for member in view.members if not is_idle(member)])
@@ -110,7 +112,7 @@ class Placement:
             Superseded: As for :meth:`place`.
             StateError: As for :meth:`place`.
         """
-        with self._transaction() as db:
+        with self._transaction(token) as db:
             if self._pass_fence(token, view):
                 db.execute("UPDATE placed SET version = ?", (view.version,))
 
@@ -119,17 +121,20 @@ class Placement:
 
         This is an operator's decision: the old cluster must have stopped for good.
         """
-        with self._transaction() as db:
+        with self._transaction(token) as db:
             db.execute("DELETE FROM placed")
             db.execute("DELETE FROM placed_moves")
             self._claim(token)
 
     @contextmanager
-    def _transaction(self) -> Iterator[Database]:
+    def _transaction(self, token: FencingToken) -> Iterator[Database]:
         decided = sorted(table.name for table in self._model._tables.values() if table.decisions)
-        with self._db.writing(["placed", *decided], self._deadline):
-            require_format(self._db)
-            yield self._db
+        with keep_block_open(token) as is_open:
+            if not is_open:
+                raise Superseded(f"the singleton that had the token of view {token.version} has ended")
+            with self._db.writing(["placed", *decided], self._deadline):
+                require_format(self._db)
+                yield self._db
 
     def _claim(self, token: FencingToken) -> None:
         text = "INSERT INTO placed VALUES (1, ?, -1, ?, -1) ON CONFLICT DO NOTHING"

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from types import TracebackType
 from typing import Any
 
 from rapid.arguments import require_callable
 from rapid.errors import StateError
 from rapid.overlay.member import Member
+from rapid.runtime.thread_calls import ThreadCalls
 from rapid.views.hashing import Where
 from rapid.views.token import FencingToken
 from rapid.views.view import View
@@ -27,6 +29,18 @@ class _WithoutItem:
 
     def __repr__(self) -> str:
         return repr(self._function)
+
+
+class _Run(_WithoutItem):
+    """Calls ``run``, and tracks the calls of the library that it moves to threads."""
+
+    def __init__(self, function: Callable[..., Awaitable[Any]], calls: ThreadCalls) -> None:
+        super().__init__(function)
+        self._calls = calls
+
+    def __call__(self, _: str, *arguments: Any) -> Awaitable[Any]:
+        self._calls.track(*arguments)
+        return self._function(*arguments)
 
 
 def _without_item(function: Any) -> Any:
@@ -106,10 +120,11 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
             require_callable("run", run, "an async function of a fencing token")
         if where is not None:
             require_callable("where", where, "a function of a member")
+        self._thread_calls = ThreadCalls()
         job: Job[str] = Job(
             kind="singleton",
             name=name,
-            run=_without_item(run),
+            run=_Run(run, self._thread_calls) if callable(run) else run,
             handle=_without_item(handle),
             drain=_without_item(drain),
             save=_without_item(save),
@@ -126,6 +141,15 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         self._role = role
         self._where = where
         super().__init__(cluster, job, Assignment("singleton", name, [name], self._elect, offered=exclusive))
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Hand off the work, and wait until its functions have ended."""
+        try:
+            await super().__aexit__(kind, error, trace)
+        finally:
+            await self._thread_calls.close()
 
     @property
     def token(self) -> FencingToken | None:
