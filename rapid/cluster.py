@@ -36,6 +36,7 @@ from rapid.overlay.member import (
     checked_metadata,
 )
 from rapid.runtime.advertise import as_advertised
+from rapid.runtime.environment import environment
 from rapid.runtime.feed import Changes, Feed
 from rapid.runtime.lease import Lease, find_lease
 from rapid.runtime.loop_thread import loaded
@@ -739,7 +740,8 @@ class Cluster:
             raise StateError("the member was closed before it listened")
         from rapid.runtime.member_run import MemberRun
 
-        return MemberRun(self._feed, self._options)
+        with environment().at(self._listen.host).entered():
+            return MemberRun(self._feed, self._options)
 
     async def _abandon(self) -> None:
         """Close; first leave the cluster, which may have accepted this member already, unless it stays one

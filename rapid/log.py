@@ -59,6 +59,8 @@ class Log:
         """The level below which nothing is logged before ``configure`` was called."""
         self.queued = True
         """Whether a thread of its own emits what is logged. Otherwise that happens at once, for tests."""
+        self.tap: Callable[[int, str, dict[str, Any]], bool] | None = None
+        """Sees each event first, for the timeline of a test, and returns whether it is emitted."""
         self._limit = limit
         self._at_exit = False
         self._reset()
@@ -93,7 +95,10 @@ class Log:
         self._log(level, event, fields, last_resort=True)
 
     def is_enabled_for(self, level: int) -> bool:
-        """Return whether events of this level are emitted, so that callers can skip costly fields."""
+        """Return whether events of this level are used, so that callers can skip costly fields."""
+        return self.tap is not None or self._is_emitted(level)
+
+    def _is_emitted(self, level: int) -> bool:
         if self.configure is not None:
             return level >= self.lowest
         if _is_structlog_configured():
@@ -119,7 +124,7 @@ class Log:
         flushed: Future[None] = Future()
         flushed.set_running_or_notify_cancel()
         with self._lock:
-            if self._thread is not None:
+            if self._thread is not None and self.tap is None:  # virtual time waits for no thread
                 self._queue.put(flushed)
                 return flushed
         flushed.set_result(None)
@@ -127,7 +132,9 @@ class Log:
 
     def _log(self, level: int, event: str, fields: dict[str, Any], *, last_resort: bool = False) -> None:
         try:
-            if not self.is_enabled_for(level):
+            if self.tap is not None and not self.tap(level, event, fields):
+                return
+            if not self._is_emitted(level):
                 is_urgent = last_resort or level >= logging.ERROR
                 unconfigured = is_urgent and self.configure is None and not _is_structlog_configured()
                 if unconfigured and LOGGER.isEnabledFor(level) and not _would_be_taken(logging.CRITICAL):

@@ -15,6 +15,8 @@ from tests.transport.names import Names
 
 from .combinations import few
 
+pytest_plugins = ["rapid.testing.fixtures"]
+
 # how long an example takes says more of the machine than of the code
 settings.register_profile("rapid", deadline=None, max_examples=50)
 settings.register_profile("verify", deadline=None, max_examples=500)

@@ -247,12 +247,14 @@ class Driver:
             self._loop_thread.leave(self._lost)
             self._end()
 
-    def _lost(self, error: BaseException) -> None:
-        """End because the event loop has failed and runs nothing anymore."""
+    def _lost(self, error: BaseException | None) -> None:
+        """End because the event loop runs nothing anymore."""
         self._error = self._error or error
         self._end()
 
     def _end(self) -> None:
+        if self._finished.done():
+            return
         try:
             if self._state_file is not None:
                 self._state_file.close()

@@ -19,10 +19,13 @@ if TYPE_CHECKING:
 
 
 class LibraryLoop(Protocol):
-    """The event loop on which members run; see :class:`rapid.runtime.loop_thread.LoopThread`."""
+    """The event loop on which members run; see :class:`rapid.runtime.loop_thread.LoopThread`.
 
-    def enter(self, lost: Callable[[BaseException], None] = ..., /) -> AbstractEventLoop: ...
-    def leave(self, lost: Callable[[BaseException], None] = ..., /) -> None: ...
+    ``lost`` is called when the loop will run nothing anymore: with the error, or None after a virtual crash.
+    """
+
+    def enter(self, lost: Callable[[BaseException | None], None] = ..., /) -> AbstractEventLoop: ...
+    def leave(self, lost: Callable[[BaseException | None], None] = ..., /) -> None: ...
 
 
 def _of_this_system() -> Callable[[], float]:
@@ -51,6 +54,10 @@ class Environment:
         from rapid.runtime.loop_thread import loop_thread
 
         return loop_thread()
+
+    def at(self, host: str) -> Environment:
+        """Return the environment of a member that listens on this host."""
+        return self
 
     @contextmanager
     def entered(self) -> Iterator[None]:

@@ -65,8 +65,9 @@ class Feed:
         self.missing: VotersMissing = VotersMissing((), 0)
         self.since_view: list[Change] = []
         """The changes since the newest view that still hold."""
-        # weak references, so that a reader is released when the application drops it
-        self._readers: weakref.WeakSet[Reader] = weakref.WeakSet()
+        # weak references, so that a reader is released when the application drops it; a dict keeps them
+        # in order, so that a run in virtual time repeats
+        self._readers: weakref.WeakKeyDictionary[Reader, None] = weakref.WeakKeyDictionary()
         self._priority: weakref.WeakSet[Reader] = weakref.WeakSet()
         self._priority_closed: Future[None] | None = None
         # strong references to readers that are being awaited: an event loop has only weak ones to its tasks
@@ -162,13 +163,13 @@ class Feed:
         """Add a reader. It receives the changes that hold now, and then all new ones."""
         for change in self.current():
             reader.put(change)
-        self._readers.add(reader)
+        self._readers[reader] = None
         if first:
             self._priority.add(reader)
 
     def exit(self, reader: Reader) -> None:
         """Remove a reader, and wake all others, which may have waited for it."""
-        self._readers.discard(reader)
+        self._readers.pop(reader, None)
         self._priority.discard(reader)
         self._settle_priority()
         self.wake()

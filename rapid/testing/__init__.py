@@ -1,9 +1,13 @@
-"""Test your own code against real members on an in-process network, with partitions and crashes.
+"""Test your own code against real members in memory, with crashes, partitions and other faults.
 
-For pytest, put ``pytest_plugins = ["rapid.testing.fixtures"]`` in ``conftest.py`` and ask for the fixture
-``rapid_network``.
+:class:`VirtualNetwork` and :func:`virtual` run them in virtual time, and :class:`Network` in real time. For
+pytest, put ``pytest_plugins = ["rapid.testing.fixtures"]`` in ``conftest.py``: it adds the option
+``--rapid-seeds`` and the fixture ``rapid_network``.
 """
 
+from rapid.testing.engine.escapes import LeftSimulation
 from rapid.testing.network import Network
+from rapid.testing.seeds import virtual
+from rapid.testing.virtual_network import VirtualNetwork
 
-__all__ = ["Network"]
+__all__ = ["LeftSimulation", "Network", "VirtualNetwork", "virtual"]

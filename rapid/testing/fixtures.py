@@ -2,11 +2,56 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import argparse
+import re
+from collections.abc import Generator, Iterator
+from typing import Any
 
 import pytest
 
 from rapid.testing.network import Network
+from rapid.testing.seeds import chosen_seed
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the options that choose the seeds of tests in virtual time."""
+    group = parser.getgroup("rapid", "tests in virtual time")
+    group.addoption(
+        "--rapid-seeds",
+        type=_parse_seeds,
+        metavar="COUNT|FIRST-LAST",
+        help="run each @rapid.testing.virtual test with this many seeds from 0 on, or with this range",
+    )
+    group.addoption(
+        "--rapid-seed",
+        dest="rapid_seeds",
+        type=_parse_seed,
+        metavar="SEED",
+        help="run each @rapid.testing.virtual test with this seed alone",
+    )
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Make one test of each seed, so that each has fixtures of its own."""
+    if (seeds := getattr(metafunc.function, "rapid_seeds", None)) is not None:
+        seeds = metafunc.config.getoption("rapid_seeds") or seeds
+        metafunc.fixturenames.append("_rapid_seed")
+        metafunc.parametrize("_rapid_seed", seeds, ids="seed{}".format)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, object]:
+    """Tell a test in virtual time its seed, and say how to repeat it when it fails."""
+    seed: Any = pyfuncitem.funcargs.get("_rapid_seed")
+    token = chosen_seed.set(seed)
+    try:
+        return (yield)
+    except BaseException as error:
+        if seed is not None:
+            error.add_note(f"to repeat this run: pytest --rapid-seed {seed} '{pyfuncitem.nodeid}'")
+        raise
+    finally:
+        chosen_seed.reset(token)
 
 
 @pytest.fixture
@@ -15,3 +60,16 @@ def rapid_network() -> Iterator[Network]:
     # a plain fixture works with pytest-asyncio, with anyio and with asyncio.run()
     with Network() as network:
         yield network
+
+
+def _parse_seeds(text: str) -> range:
+    found = re.fullmatch(r"(?:(\d+) ?(?:-|\.\.) ?)?(\d+)", re.sub(r"[,_](?=\d{3}\b)", "", text.strip()))
+    if found and (seeds := range(int(found[1]), int(found[2]) + 1) if found[1] else range(int(found[2]))):
+        return seeds
+    raise argparse.ArgumentTypeError(f"invalid seeds {text!r}: expected a count, or a range as 100-199")
+
+
+def _parse_seed(text: str) -> list[int]:
+    if not text.strip().isdecimal():
+        raise argparse.ArgumentTypeError(f"invalid seed {text!r}: expected a whole number from 0 on")
+    return [int(text)]

@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 from rapid.errors import BindError
 from rapid.overlay.member import Endpoint
 from rapid.transport.grpc_import import grpc
+from rapid.transport.grpc_options import Options
 from rapid.transport.transport import virtual_hosts
 
 Metadata = Sequence[tuple[str, str | bytes]]
@@ -72,7 +73,7 @@ class Host:
         self.crashed = False
         """While true, the host neither sends nor receives frames. The next member on it resets this."""
 
-    def bind(self, port: int, service: grpc.GenericRpcHandler) -> tuple[Server, int]:
+    def bind(self, port: int, service: grpc.GenericRpcHandler, options: Options) -> tuple[Server, int]:
         port = port or next(free for free in itertools.count(49152) if free not in self.servers)
         if port in self.servers:
             raise BindError(f"cannot listen on {self.address}:{port}: Address already in use")
@@ -86,7 +87,7 @@ class Host:
         for server in list(self.servers.values()):
             server.loop.call_soon_threadsafe(server.break_connections)
 
-    def dial(self, endpoint: Endpoint) -> Connection:
+    def dial(self, endpoint: Endpoint, options: Options) -> Connection:
         return Connection(self, endpoint)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol, Self, TypeVar, runtime_checkable
 
@@ -12,7 +12,7 @@ from rapid.cluster import Cluster
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.settings import Settings
-from rapid.testing.hosts import Host, Switch
+from rapid.testing.hosts import Switch
 from rapid.views.status import MemberState
 
 Result = TypeVar("Result")
@@ -32,6 +32,22 @@ class HasEndpoint(Protocol):
 Located = HasEndpoint | Endpoint | str
 
 
+class Fabric(Protocol):
+    """The hosts of a network, in real or in virtual time."""
+
+    @property
+    def hosts(self) -> Mapping[str, Any]: ...
+
+    def add_host(self) -> Any: ...
+    def divide(self, side_of: dict[Any, int]) -> None: ...
+    def close(self) -> None: ...
+
+
+def each_of(members: Located | Iterable[Located]) -> list[Located]:
+    """Return a list of one member or address, or of several."""
+    return [members] if isinstance(members, str | Endpoint | HasEndpoint) else list(members)
+
+
 class Network:
     """Connects real :class:`rapid.Cluster` objects in memory, and breaks their connections on request.
 
@@ -46,7 +62,7 @@ class Network:
     def __init__(self, settings: Settings | None = None) -> None:
         self.settings: Settings = Settings.local() if settings is None else settings
         """The default settings of its members."""
-        self._switch = Switch()
+        self._switch: Fabric = Switch()
         self._clusters: list[Cluster] = []
         self._closed = False
 
@@ -118,9 +134,9 @@ class Network:
         """
         if not sides:
             raise SettingsError("sides", "none given; name the members to cut off, as in partition([a, b])")
-        side_of: dict[Host, int] = {}
+        side_of: dict[Any, int] = {}
         for number, side in enumerate(sides, 1):
-            for member in [side] if isinstance(side, str | Endpoint | HasEndpoint) else side:
+            for member in each_of(side):
                 if side_of.setdefault(self._host(member), number) != number:
                     raise SettingsError("sides", f"{member} is on two sides; name it once")
         self._switch.divide(side_of)
@@ -172,7 +188,7 @@ class Network:
         finally:
             self._switch.close()
 
-    def _host(self, member: Located) -> Host:
+    def _host(self, member: Located) -> Any:
         endpoint = as_endpoint(member.endpoint if isinstance(member, HasEndpoint) else member)
         if (host := self._switch.hosts.get(endpoint.host)) is None:
             raise SettingsError("member", f"{endpoint} is not on this network; use add() or address()")

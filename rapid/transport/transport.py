@@ -22,7 +22,7 @@ from rapid.protocol.messages import Header, JoinRequest, Message, ObserveRequest
 from rapid.settings import Settings
 from rapid.transport.capacity import Capacity, Openings, capacity
 from rapid.transport.grpc_import import grpc, let_children_end, require_usable, warn_at_fork
-from rapid.transport.grpc_options import server_options
+from rapid.transport.grpc_options import Options, server_options
 from rapid.transport.outbound_stream import OutboundStream, tcp_listens
 from rapid.transport.pure_protobuf import warn_of_pure_protobuf
 from rapid.transport.resolver import Resolver, getaddrinfo, is_address, target
@@ -82,10 +82,12 @@ class CallEndpoint(Protocol):
 class VirtualHost(Protocol):
     """A host of an in-process network. It replaces the sockets of the members that listen on its address."""
 
-    def bind(self, port: int, service: grpc.GenericRpcHandler) -> tuple[grpc.aio.Server, int]:
+    def bind(
+        self, port: int, service: grpc.GenericRpcHandler, options: Options
+    ) -> tuple[grpc.aio.Server, int]:
         """Return a server that has not started yet, and its port. Raises :class:`BindError`."""
 
-    def dial(self, endpoint: Endpoint) -> grpc.aio.Channel:
+    def dial(self, endpoint: Endpoint, options: Options) -> grpc.aio.Channel:
         """Return a channel to a peer."""
 
 
@@ -139,7 +141,7 @@ class Transport:
         self._server: grpc.aio.Server | None = None
         self._me: Endpoint | None = None
         self._outbound: dict[Endpoint, OutboundStream] = {}
-        self._inbound: set[InboundStream] = set()
+        self._inbound: dict[InboundStream, None] = {}
         self._waiting_joiners: dict[Stream, None] = {}
         """The streams of joiners that this seed has taken on, the oldest first. They give way to new ones."""
         self._failures: dict[Endpoint, tuple[float, str]] = {}
@@ -168,7 +170,8 @@ class Transport:
         if self._virtual is not None:
             if self.tls is not None:
                 raise TLSError("tls", "a test network does not encrypt; leave tls out, or use loopback")
-            self._server, port = self._virtual.bind(listen.port, _Service(self))
+            options = server_options(self.settings, self.capacity.connections)
+            self._server, port = self._virtual.bind(listen.port, _Service(self), options)
             return Endpoint(listen.host, port)
         await _try_bind(listen)
         let_children_end()
@@ -282,7 +285,7 @@ class Transport:
     ) -> grpc.aio.Channel:
         """Create a channel to a peer at these addresses, without connecting it yet."""
         if self._virtual is not None:
-            return self._virtual.dial(endpoint)
+            return self._virtual.dial(endpoint, options)
         at = target(addresses, endpoint.port)
         if self._credentials is None:
             return grpc.aio.insecure_channel(at, options=options)
@@ -362,7 +365,7 @@ class Transport:
                 return False
             self.stats["streams_evicted_inbound"] += 1
         self.stats["streams_accepted"] += 1
-        self._inbound.add(stream)
+        self._inbound[stream] = None
         return True
 
     def _make_room(self, now: float) -> bool:
@@ -383,7 +386,7 @@ class Transport:
 
     def inbound_closed(self, stream: InboundStream) -> None:
         """Forget a stream from a peer."""
-        self._inbound.discard(stream)
+        self._inbound.pop(stream, None)
         self._waiting_joiners.pop(stream, None)
 
     def _sweep_idle(self) -> None:

@@ -15,7 +15,6 @@ import pytest
 import rapid
 import rapid.blocking
 from rapid.testing import Network
-from rapid.testing.fixtures import rapid_network as rapid_network
 from rapid.transport.transport import virtual_hosts
 from tests.transport.authority import CertificateAuthority
 

@@ -1,0 +1,1 @@
+"""What runs beneath :class:`rapid.testing.VirtualNetwork`: time, processes, event loops and wires."""

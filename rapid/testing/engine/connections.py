@@ -1,0 +1,333 @@
+"""The part of ``grpc.aio`` that the transport uses, with the delays, windows and keepalives of HTTP/2."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from math import inf
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from rapid.transport.grpc_import import grpc
+from rapid.transport.grpc_options import Options
+
+if TYPE_CHECKING:
+    from rapid.testing.engine.wires import Host
+
+Metadata = Sequence[tuple[str, str | bytes]]
+
+WINDOW = 65535
+"""Bytes that may be unread in one direction, unless the receiver's options allow more."""
+EOF = grpc.aio.EOF
+_OPEN = object()
+_BROKEN = grpc.StatusCode.UNAVAILABLE, "socket closed"
+
+
+class Pipe:
+    """One direction of a connection. It loses and reorders nothing: a cut link holds its frames back."""
+
+    def __init__(self, source: Host, target: Host, arrived: Callable[[object], None]) -> None:
+        self.window = WINDOW
+        self.last_arrival = source.wires.scheduler.now
+        self.inbox: deque[Any] = deque()
+        self.is_shut = False
+        """Whether the writer may write no more."""
+        self._source, self._target, self._wires = source, target, source.wires
+        self._link = source.wires.link(source, target)
+        self._name = f"{source.machine.name}>{target.machine.name}"
+        self._arrived = arrived
+        self._flying: deque[Any] = deque()
+        self._stuck = 0
+        """The items of ``_flying`` that have met a cut link."""
+        self._unread = 0
+        self._credits: deque[tuple[float, int]] = deque()
+        """When the writer learns that the reader has taken so many bytes."""
+        self._reader: asyncio.Future[None] | None = None
+        self._writer: asyncio.Future[None] | None = None
+
+    def send(self, item: object, after: float = 0.0) -> None:
+        """Put an item on the wire, regardless of the window."""
+        if not self.is_shut:
+            self._flying.append(item)
+            self._schedule_arrival(after)
+
+    def shut(self, *, drop: bool = False) -> None:
+        """Send the end of the stream. With ``drop``, what is on its way is lost."""
+        if drop:
+            self._flying = deque(item if item is EOF else None for item in self._flying)
+        self.send(EOF)
+        self.is_shut = True
+        _wake(self._writer)
+
+    async def write(self, frame: bytes) -> None:
+        """Send a frame once the window has room, and return when the link has taken it."""
+        while not self.is_shut and (wait := self._time_to_room(len(frame))):
+            loop = asyncio.get_running_loop()
+            self._writer = room = loop.create_future()
+            if wait < inf:
+                self._wires.scheduler.call_at(self._wires.scheduler.now + wait, partial(_wake, room))
+            await room
+        if self.is_shut:
+            raise asyncio.InvalidStateError("the stream has ended")
+        link, now = self._link, self._wires.scheduler.now
+        self._unread += len(frame)
+        self._wires.trace(f"{now} {self._name} {len(frame)}")
+        if link.bandwidth == inf:
+            self.send(frame)
+            return
+        # each stream has one frame at a time in the link's queue, so they share it as TCP's would
+        link.busy_until = max(link.busy_until, now) + len(frame) / link.bandwidth
+        self.send(frame, link.busy_until - now)
+        await asyncio.sleep(link.busy_until - now)
+
+    async def read(self) -> Any:
+        while not self.inbox:
+            self._reader = asyncio.get_running_loop().create_future()
+            await self._reader
+        if self.inbox[0] is EOF:
+            return EOF
+        item = self.inbox.popleft()
+        if type(item) is bytes:
+            back = self._wires.link(self._target, self._source).latency
+            self._credits.append((self._wires.scheduler.now + (back[0] + back[1]) / 2, len(item)))
+            _wake(self._writer)
+        return item
+
+    def deliver(self, item: object) -> None:
+        self.inbox.append(item)
+        _wake(self._reader)
+
+    def reconsider(self) -> None:
+        """Go on if the link is back."""
+        if self._stuck and self._is_passable():
+            stuck, self._stuck = self._stuck, 0
+            for _ in range(stuck):
+                self._schedule_arrival(0.0)
+        _wake(self._writer)
+
+    def _time_to_room(self, size: int) -> float:
+        if self._unread + size <= self.window:
+            return 0.0
+        if not self._wires.is_routed(self._target, self._source):
+            return inf
+        credits, now = self._credits, self._wires.scheduler.now
+        while credits and credits[0][0] <= now + 1e-9:
+            self._unread -= credits.popleft()[1]
+        if not self._unread or self._unread + size <= self.window:
+            return 0.0
+        return credits[0][0] - now if credits else inf
+
+    def _schedule_arrival(self, after: float) -> None:
+        wires, (low, high) = self._wires, self._link.latency
+        # each arrival takes the oldest item, so the jitter reorders nothing
+        wires.scheduler.call_at(
+            wires.scheduler.now + after + low + (high - low) * wires.random.random(), self._arrive
+        )
+
+    def _is_passable(self) -> bool:
+        is_routed, source, target = self._wires.is_routed, self._source, self._target
+        # a handshake needs both directions
+        return is_routed(source, target) and (self._flying[0] is not _OPEN or is_routed(target, source))
+
+    def _arrive(self) -> None:
+        if not self._is_passable():
+            self._stuck += 1
+        elif (item := self._flying.popleft()) is not None:
+            self.last_arrival = self._wires.scheduler.now
+            self._arrived(item)
+
+
+def _wake(waiter: asyncio.Future[None] | None) -> None:
+    if waiter is not None and not waiter.done():
+        waiter.set_result(None)
+
+
+class Server:
+    """A listening port, in place of ``grpc.aio.Server``."""
+
+    def __init__(self, host: Host, port: int, service: Any, options: Options) -> None:
+        self.service = service
+        self.options = dict(options)
+        self.loop = asyncio.get_running_loop()
+        self.serving = False
+        self.handlers: dict[asyncio.Task[None], None] = {}
+        self._host = host
+        self._port = port
+
+    async def start(self) -> None:
+        self.serving = True
+
+    async def stop(self, grace: float) -> None:
+        self.serving = False
+        if self._host.servers.get(self._port) is self:
+            del self._host.servers[self._port]
+        for handler in self.handlers:
+            handler.cancel()
+        if self.handlers:
+            await asyncio.wait(self.handlers)
+
+
+class Connection:
+    """The client's end, in place of a ``grpc.aio.Channel`` and its only call."""
+
+    def __init__(self, host: Host, peer: Host | None, port: int, options: Options) -> None:
+        self._host, self._peer, self._port = host, peer or host, port
+        self._exists = peer is not None
+        self._options = dict(options)
+        self._wires = host.wires
+        self._requests = Pipe(host, self._peer, self._at_server)
+        self._responses = Pipe(self._peer, host, self._at_client)
+        self._responses.window = self._options.get("grpc.http2.lookahead_bytes", WINDOW)
+        self._server: Server | None = None
+        self._method = ""
+        self._metadata: Metadata = ()
+        self._status = _BROKEN
+        self._done = False
+        self._outage: object | None = None
+        """Stands for the present time without answers to pings, if there is one."""
+
+    def stream_stream(self, method: str) -> Callable[..., Connection]:
+        def call(metadata: Metadata = ()) -> Connection:
+            self._method, self._metadata = method, metadata
+            return self
+
+        return call
+
+    async def initial_metadata(self) -> Metadata:
+        """Connect, and return the server's greeting; it is empty when the stream was refused."""
+        if not self._exists:
+            self._status, self._done = (grpc.StatusCode.UNAVAILABLE, "no route to host"), True
+            return ()
+        self._wires.connections[self] = None
+        # TCP's handshake takes a round trip first
+        self._requests.send(_OPEN, sum(self._wires.link(self._host, self._peer).latency))
+        greeting = await self.read()
+        return () if greeting is EOF else tuple(greeting)
+
+    async def read(self) -> Any:
+        item = await self._responses.read()
+        self._done = item is EOF
+        return item
+
+    async def write(self, frame: bytes) -> None:
+        await self._requests.write(frame)
+
+    def done(self) -> bool:
+        return self._done
+
+    async def code(self) -> grpc.StatusCode:
+        return self._status[0]
+
+    async def details(self) -> str:
+        return self._status[1]
+
+    async def close(self) -> None:
+        self._requests.shut(drop=self._server is None)
+
+    # faults
+
+    def reset(self, host: Host) -> None:
+        """End the connection if it belongs to the process that was killed on this host."""
+        if host is self._host:
+            self._requests.shut(drop=host.is_off or self._server is None)
+        if host is self._peer and self._server is not None:
+            self._responses.shut(drop=host.is_off)
+
+    def reconsider(self) -> None:
+        """Go on after a fault, or begin to wait for the keepalives that notice one."""
+        self._requests.reconsider()
+        self._responses.reconsider()
+        host, peer, is_routed = self._host, self._peer, self._wires.is_routed
+        is_stopped = host.process.is_suspended or peer.process.is_suspended
+        if is_routed(host, peer) and is_routed(peer, host) and not is_stopped:
+            self._outage = None
+        elif self._outage is None and self._server is not None:
+            self._outage = object()
+            self._await_ping(self._options, self._responses, self._requests, host)
+            self._await_ping(self._server.options, self._requests, self._responses, peer)
+
+    def _await_ping(self, options: dict[str, int], inward: Pipe, outward: Pipe, host: Host) -> None:
+        scheduler, outage = self._wires.scheduler, self._outage
+        interval, timeout = (options[f"grpc.keepalive_{name}_ms"] / 1000 for name in ("time", "timeout"))
+
+        def give_up() -> None:
+            if self._outage is not outage or outward.is_shut:
+                return
+            if host.process.is_suspended:
+                scheduler.call_at(scheduler.now + timeout, give_up)
+                return
+            if inward is self._responses:
+                self._status = grpc.StatusCode.UNAVAILABLE, "keepalive watchdog timeout"
+            inward.deliver(EOF)
+            outward.shut(drop=True)
+
+        next_ping = interval - (scheduler.now - inward.last_arrival) % interval
+        scheduler.call_at(scheduler.now + next_ping + timeout, give_up)
+
+    # arrivals
+
+    def _at_client(self, item: object) -> None:
+        self._responses.deliver(item)
+        if item is EOF:
+            self._requests.shut()
+            self._wires.connections.pop(self, None)
+
+    def _at_server(self, item: object) -> None:
+        if item is not _OPEN:
+            self._requests.deliver(item)
+            if item is EOF:
+                self._responses.shut()
+        elif (server := self._peer.servers.get(self._port)) is None or not server.serving:
+            self._end(grpc.StatusCode.UNAVAILABLE, "connection refused")
+        else:
+            self._server = server
+            self._requests.window = server.options.get("grpc.http2.lookahead_bytes", WINDOW)
+            server.loop.call_soon(self._accept, server)
+
+    # on the server's loop
+
+    def _accept(self, server: Server) -> None:
+        if not server.serving:
+            self._end(*_BROKEN)
+        elif (handler := server.service.service(SimpleNamespace(method=self._method))) is None:
+            self._end(grpc.StatusCode.UNIMPLEMENTED, "method not found")
+        else:
+            context = Context(self._metadata, self._requests, self._responses, self._end)
+            task = server.loop.create_task(handler.stream_stream(None, context))
+            server.handlers[task] = None
+            task.add_done_callback(server.handlers.pop)
+            task.add_done_callback(self._handler_ended)
+
+    def _end(self, code: grpc.StatusCode, details: str) -> None:
+        if not self._responses.is_shut and self._status is _BROKEN:
+            self._status = code, details
+        self._responses.shut()
+
+    def _handler_ended(self, task: asyncio.Task[None]) -> None:
+        self._responses.shut()
+        if not task.cancelled() and not isinstance(task.exception(), grpc.aio.AbortError):
+            task.result()  # an unexpected exception fails the run
+
+
+class Context:
+    """The server's end, in place of ``grpc.aio.ServicerContext``."""
+
+    def __init__(
+        self, metadata: Metadata, requests: Pipe, responses: Pipe, end: Callable[[grpc.StatusCode, str], None]
+    ) -> None:
+        self._metadata = metadata
+        self._responses = responses
+        self._end = end
+        self.read, self.write = requests.read, responses.write
+
+    def invocation_metadata(self) -> Metadata:
+        return self._metadata
+
+    async def send_initial_metadata(self, metadata: Metadata) -> None:
+        self._responses.send(metadata)
+
+    async def abort(self, code: grpc.StatusCode, details: str) -> NoReturn:
+        self._end(code, details)
+        raise grpc.aio.AbortError(details)

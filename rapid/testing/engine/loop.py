@@ -1,0 +1,176 @@
+"""An event loop on virtual time. It has timers and tasks, and neither sockets nor threads."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from collections.abc import Callable
+from contextvars import Context, copy_context
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from rapid.runtime.environment import current
+from rapid.testing.engine.escapes import refuse
+from rapid.testing.engine.scheduler import Handle, Scheduler
+
+if TYPE_CHECKING:
+    from rapid.testing.engine.process import Process
+
+
+def _serial_hash(future: Any) -> int:
+    """Hash by a serial number, not by address: ``asyncio.wait`` and ``TaskGroup`` iterate over sets."""
+    try:
+        serial: int = future.serial
+    except AttributeError:
+        serial = future.serial = next(future.get_loop().scheduler.serials)
+    return serial
+
+
+class Future(asyncio.Future[Any]):
+    __hash__ = _serial_hash
+
+
+class Task(asyncio.Task[Any]):
+    __hash__ = _serial_hash
+
+
+def _create_lazy_task(loop: asyncio.AbstractEventLoop, coro: Any, **options: Any) -> Task:
+    return Task(coro, loop=loop, **options)
+
+
+class Loop(asyncio.AbstractEventLoop):
+    """The library's loop of one process; without a process, the application's loop of all of them.
+
+    All processes share the application's loop, so that a test can share events and await their tasks. There
+    a callback belongs to the process that its context names, and :meth:`time` is that process's clock.
+    """
+
+    def __init__(self, scheduler: Scheduler, process: Process | None = None) -> None:
+        self.scheduler = scheduler
+        self._process = process
+        self._thread = threading.get_ident()
+        self._factory: Any = _create_lazy_task
+        self._handler: Any = None
+
+    def time(self) -> float:
+        process: Any = self._process or current.get()
+        return (process if process.is_virtual else self.scheduler.running).machine.loop_time()
+
+    def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> Any:
+        handle = self._create_handle(callback, args, context)
+        self.scheduler.ready.append(handle)
+        return handle
+
+    def call_soon_threadsafe(
+        self, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> Any:
+        if threading.get_ident() != self._thread:
+            refuse(self.scheduler, "a thread", "call_soon_threadsafe() from another thread")
+        return self.call_soon(callback, *args, context=context)
+
+    def call_later(
+        self, delay: float, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> Any:
+        handle = self._create_handle(callback, args, context)
+        handle.due = handle.process.machine.loop_time() + delay
+        self.scheduler.add_timer(handle)
+        return handle
+
+    def call_at(
+        self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> Any:
+        handle = self._create_handle(callback, args, context)
+        handle.due = when
+        self.scheduler.add_timer(handle)
+        return handle
+
+    def create_future(self) -> Future:
+        return Future(loop=self)
+
+    def create_task(
+        self, coro: Any, *, name: str | None = None, context: Context | None = None, **options: Any
+    ) -> Any:
+        context, process = self._assign(context)
+        # an eager task would take its first step although a fault holds its process
+        factory = _create_lazy_task if process.is_hindered else self._factory
+        task = factory(self, coro, context=context, **options)
+        if name is not None:
+            task.set_name(name)
+        if not task.done():
+            process.tasks[task] = context
+            task.add_done_callback(process.tasks.pop, context=context)
+            if process.is_dead:
+                asyncio.Future.cancel(task)
+        return task
+
+    def get_task_factory(self) -> Any:
+        return self._factory
+
+    def set_task_factory(self, factory: Any) -> None:
+        if sys.version_info >= (3, 12) and factory is asyncio.eager_task_factory:
+            factory = asyncio.create_eager_task_factory(Task)
+        self._factory = factory or _create_lazy_task
+
+    def get_exception_handler(self) -> Any:
+        return self._handler
+
+    def set_exception_handler(self, handler: Any) -> None:
+        self._handler = handler
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        if self._handler is None:
+            self.default_exception_handler(context)
+        else:
+            self._handler(self, context)
+
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        """Fail the run, where asyncio would only log."""
+        error = context.get("exception") or RuntimeError(context["message"])
+        error.add_note(f"nothing handled this error: {context['message']}")
+        self.scheduler.fail(error)
+
+    def is_running(self) -> bool:
+        return not self.scheduler.has_ended
+
+    def is_closed(self) -> bool:
+        return self.scheduler.has_ended
+
+    def get_debug(self) -> bool:
+        return False
+
+    def set_debug(self, enabled: bool) -> None:
+        """Do nothing: asyncio's debug mode measures real time."""
+
+    def _create_handle(
+        self, callback: Callable[..., object], args: tuple[Any, ...], context: Context | None
+    ) -> Handle:
+        context, process = self._assign(context)
+        return Handle(callback, args, context, self, process)
+
+    def _assign(self, context: Context | None) -> tuple[Context, Process]:
+        """Return the process that a context belongs to, and the context or a copy that names the process."""
+        if context is None:
+            context = copy_context()
+        named: Any = context.get(current)
+        process = self._process or named or self.scheduler.running
+        if named is not process:
+            context = context.copy()
+            context.run(current.set, process)
+        return context, process
+
+
+def _refusing(what: str, method: str) -> Callable[..., NoReturn]:
+    return lambda loop, *args, **options: refuse(loop.scheduler, what, f"loop.{method}()")
+
+
+for _what, _methods in {
+    "a thread": "run_in_executor",
+    "a process": "subprocess_exec subprocess_shell connect_read_pipe connect_write_pipe",
+    "a signal": "add_signal_handler remove_signal_handler",
+    "a socket": "getaddrinfo getnameinfo create_connection create_server create_unix_connection "
+    "create_unix_server create_datagram_endpoint connect_accepted_socket start_tls sendfile add_reader "
+    "add_writer sock_accept sock_connect sock_recv sock_recv_into sock_recvfrom sock_recvfrom_into "
+    "sock_sendall sock_sendto sock_sendfile",
+}.items():
+    for _method in _methods.split():
+        setattr(Loop, _method, _refusing(_what, _method))

@@ -1,0 +1,165 @@
+"""Virtual machines with their clocks, and the processes that run on them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import Context
+from random import Random
+from typing import Any
+
+from rapid.runtime.environment import Environment
+from rapid.testing.engine.loop import Loop
+from rapid.testing.engine.scheduler import Handle, Scheduler
+
+UPTIME = 1000.0
+"""What each monotonic clock reads when a run begins."""
+UNWINDING_STEPS = 100
+"""How often a coroutine may await something while it is unwound after the run."""
+
+Lost = Callable[[BaseException | None], None]
+
+
+class Machine:
+    """The clocks of one host. They outlive its processes."""
+
+    def __init__(self, scheduler: Scheduler, name: str, epoch_ns: int) -> None:
+        self.name = name
+        self.wall_origin_ns = epoch_ns - round(UPTIME * 1e9)
+        """What the wall clock read when :meth:`clock` read zero."""
+        self.slept = 0.0
+        """Seconds of sleep, which :meth:`clock` counts and the clock of event loops does not."""
+        self._scheduler = scheduler
+        self._rate = 1.0
+        self._origin = UPTIME
+
+    def clock(self) -> float:
+        return self._origin + self._scheduler.now * self._rate
+
+    def loop_time(self) -> float:
+        return self._origin + self._scheduler.now * self._rate - self.slept
+
+    def wall_clock_ns(self) -> int:
+        return self.wall_origin_ns + round(self.clock() * 1e9)
+
+    def true_time(self, loop_time: float) -> float:
+        """Return the true time at which :meth:`loop_time` has this value."""
+        return (loop_time + self.slept - self._origin) / self._rate
+
+    def set_rate(self, rate: float) -> None:
+        """Let the clocks advance ``rate`` seconds in each true second from now on."""
+        self._origin, self._rate = self.clock() - self._scheduler.now * rate, rate
+        self._scheduler.retime()
+
+
+class Process(Environment):
+    """A virtual process: its tasks on the application's loop, and the library's loop with its members."""
+
+    is_virtual = True
+
+    def __init__(
+        self, scheduler: Scheduler, machine: Machine, random: Random, locate: Callable[[str], Process]
+    ) -> None:
+        self.machine = machine
+        self.clock = machine.clock
+        self.random = random
+        self.tasks: dict[asyncio.Task[Any], Context] = {}
+        """The tasks that have not ended, and those that were killed."""
+        self.is_dead = self.is_suspended = self.is_hindered = False
+        self.scheduler = scheduler
+        self._locate = locate
+        self._library = Loop(scheduler, self)
+        self._members: list[Lost] = []
+        self._blocks = 0
+        self._asleep_since: float | None = None
+        self._held: list[Handle] = []
+
+    # the environment
+
+    def wall_clock_ns(self) -> int:
+        return self.machine.wall_clock_ns()
+
+    def library_loop(self) -> Process:
+        return self
+
+    def at(self, host: str) -> Process:
+        return self._locate(host)
+
+    def enter(self, lost: Lost | None = None, /) -> Loop:
+        if lost is not None:
+            self._members.append(lost)
+        return self._library
+
+    def leave(self, lost: Lost | None = None, /) -> None:
+        if lost in self._members:
+            self._members.remove(lost)
+
+    # faults
+
+    def holds_back(self, handle: Handle) -> bool:
+        """Keep a callback for later if a fault keeps it from running, and return whether one does."""
+        if self.is_dead or self.is_suspended or handle.loop is not self._library:
+            self._held.append(handle)
+            return True
+        return False
+
+    def suspend(self, *, sleep: bool) -> None:
+        """Run nothing until :meth:`resume`. With ``sleep`` the timers stand still as well."""
+        self.is_suspended = self.is_hindered = True
+        if sleep and self._asleep_since is None:
+            self._asleep_since = self.clock()
+
+    def resume(self) -> None:
+        self.is_suspended = False
+        if self._asleep_since is not None:
+            self.machine.slept += self.clock() - self._asleep_since
+            self._asleep_since = None
+            self.scheduler.retime()
+            for timer in self._held:
+                if timer.due is not None:
+                    self.scheduler.add_timer(timer)
+            self._held = [handle for handle in self._held if handle.due is None]
+        self._release()
+
+    def block(self, seconds: float) -> None:
+        """Run nothing on the application's loop for so many true seconds."""
+
+        def unblock() -> None:
+            self._blocks -= 1
+            self._release()
+
+        self._blocks += 1
+        self.is_hindered = True
+        self.scheduler.call_at(self.scheduler.now + seconds, unblock)
+
+    def kill(self) -> None:
+        """Run nothing ever again. To other processes its tasks look cancelled and its members closed."""
+        self.is_dead = self.is_hindered = True
+        for task in list(self.tasks):
+            # the future's method ends the task without a step of its coroutine
+            asyncio.Future.cancel(task)
+        members, self._members = self._members, []
+        for lost in members:
+            lost(None)
+
+    def unwind(self) -> None:
+        """End the coroutines of a killed process, which the garbage collector would do with warnings."""
+        while self.tasks:
+            task, context = self.tasks.popitem()
+            asyncio.Future.cancel(task)
+            coroutine: Any = task.get_coro()
+            with suppress(Exception, asyncio.CancelledError, BaseExceptionGroup):
+                for _ in range(UNWINDING_STEPS):
+                    context.run(coroutine.throw, asyncio.CancelledError())
+        self._held.clear()
+
+    def _release(self) -> None:
+        if self.is_dead or self.is_suspended:
+            return
+        self.is_hindered = self._blocks > 0
+        held, self._held = self._held, []
+        # either of the two threads may be the first to go on
+        if (first := self.random.choice(("library", "application", "both"))) != "both":
+            held.sort(key=lambda handle: (handle.loop is self._library) != (first == "library"))
+        self.scheduler.ready.extend(held)

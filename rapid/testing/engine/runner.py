@@ -1,0 +1,132 @@
+"""Begins and ends a run: what it borrows from the interpreter, and how its processes are cleared away."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import inspect
+import random
+import sys
+import threading
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import copy_context
+from typing import Any, TypeVar
+
+from rapid.errors import SettingsError, StateError, WaitTimeout
+from rapid.log import log
+from rapid.testing.engine.escapes import refusing_escapes
+from rapid.testing.engine.loop import Loop, Task
+from rapid.testing.engine.process import Process
+
+Result = TypeVar("Result")
+Record = Callable[[int, str, dict[str, Any]], bool]
+
+GRACE = 60.0
+"""Virtual seconds that the test's own tasks get to end after their cancellation."""
+
+_one_run = threading.Lock()
+
+
+def run_to_end(
+    main: Callable[[], Awaitable[Result]],
+    test: Process,
+    processes: Sequence[Process],
+    *,
+    seed: int,
+    eager: bool,
+    time_limit: float,
+    record: Record,
+) -> Result:
+    """Run ``main()`` in the process ``test``, as ``asyncio.run()`` would, and then kill all processes."""
+    if asyncio._get_running_loop() is not None:
+        raise StateError("a virtual network has its own event loop: run it from a plain function")
+    scheduler = test.scheduler
+    scheduler.running, loop = test, Loop(scheduler)
+    if sys.version_info >= (3, 12) and eager:
+        loop.set_task_factory(asyncio.eager_task_factory)
+    with _borrowed_interpreter(loop, seed, record), test.entered():
+        try:
+            task = Task(_await(main), loop=loop, context=(context := copy_context()))
+            test.tasks[task] = context
+            with refusing_escapes(scheduler):
+                scheduler.run(task.done, time_limit)
+                if task.done():
+                    del test.tasks[task]
+                    _end_after(task, test)
+            if scheduler.failure is not None:
+                raise scheduler.failure
+            if not task.done():
+                raise WaitTimeout(
+                    f"the test cannot end within time_limit={time_limit:g} virtual seconds; "
+                    f"it waits in {_waiting_place(task)}"
+                )
+            result: Result = task.result()
+            return result
+        finally:
+            _clear_away(loop, processes)
+
+
+def _end_after(main: Task, test: Process) -> None:
+    """Take the failure of the test, or cancel the tasks that it has left and wait for them."""
+    scheduler = test.scheduler
+    if not main.cancelled() and (error := main.exception()) is not None:
+        scheduler.fail(error)
+    for left in list(test.tasks):
+        left.cancel()
+    scheduler.run(lambda: not test.tasks, scheduler.now + GRACE)
+    gc.collect(1)  # a task reports its unhandled exception when it is freed
+
+
+async def _await(main: Callable[[], Awaitable[Result]]) -> Result:
+    if not inspect.isawaitable(running := main()):
+        raise SettingsError("main", f"it returned {running!r}; give an async function")
+    return await running
+
+
+@contextmanager
+def _borrowed_interpreter(loop: Loop, seed: int, record: Record) -> Iterator[None]:
+    """Set what the whole interpreter shares and a run depends on, and put it back afterwards."""
+    if not _one_run.acquire(blocking=False):
+        raise StateError("another thread runs a virtual network; use processes to run seeds in parallel")
+    state, hooks, collects, queued = random.getstate(), sys.get_asyncgen_hooks(), gc.isenabled(), log.queued
+    try:
+        random.seed(seed)
+        gc.disable()
+        log.queued, log.tap = False, record
+        sys.set_asyncgen_hooks(None, lambda generator: _finalize(loop, generator))
+        asyncio._set_running_loop(loop)
+        yield
+    finally:
+        asyncio._set_running_loop(None)
+        sys.set_asyncgen_hooks(*hooks)
+        log.queued, log.tap = queued, None
+        if collects:
+            gc.enable()
+        random.setstate(state)
+        _one_run.release()
+
+
+def _finalize(loop: Loop, generator: Any) -> None:
+    if not loop.is_closed():
+        loop.call_soon(lambda: loop.create_task(generator.aclose()))
+
+
+def _clear_away(loop: Loop, processes: Sequence[Process]) -> None:
+    loop.scheduler.has_ended = True
+    asyncio._set_running_loop(loop)
+    for process in processes:
+        process.kill()
+    while left := [process for process in processes if process.tasks]:
+        for process in left:
+            process.unwind()
+    loop.scheduler.clear()
+
+
+def _waiting_place(task: asyncio.Task[Any]) -> str:
+    """Return the calls in which a task waits, the outermost first."""
+    places, step = [], getattr(task.get_coro(), "cr_await", None)
+    while (frame := getattr(step, "cr_frame", None)) is not None:
+        places.append(f"{frame.f_code.co_name} ({frame.f_code.co_filename}:{frame.f_lineno})")
+        step = step.cr_await  # type: ignore[union-attr]  # it has a frame
+    return " > ".join(places) or "a future"

@@ -1,0 +1,144 @@
+"""Runs the callbacks of all virtual processes on one thread, and jumps to the next timer when none is due."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import itertools
+from collections import deque
+from collections.abc import Callable
+from contextvars import Context
+from heapq import heapify, heappop, heappush
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from rapid.testing.engine.loop import Loop
+    from rapid.testing.engine.process import Process
+
+LATENESS = 1e-6
+"""Seconds that a timer fires after its time, so that rounding never shows a clock before the deadline."""
+FREE_TURNS = 1000
+"""Turns in a row that take no time. Each later one takes ``BUSY_TURN``, so a busy wait sees time pass."""
+BUSY_TURN = 0.001
+TURNS_PER_COLLECTION = 20_000
+"""Garbage is collected by the count of turns, because finalizers may schedule callbacks."""
+
+
+class Handle:
+    """A callback of a process, in place of ``asyncio.Handle`` and ``asyncio.TimerHandle``."""
+
+    __slots__ = ("args", "callback", "context", "due", "loop", "process")
+
+    def __init__(
+        self,
+        callback: Callable[..., object],
+        args: tuple[Any, ...],
+        context: Context,
+        loop: Loop,
+        process: Process,
+    ) -> None:
+        self.callback: Callable[..., object] | None = callback
+        self.args = args
+        self.context = context
+        self.loop = loop
+        self.process = process
+        self.due: float | None = None
+        """The time of a timer, on the clock of its process."""
+
+    def cancel(self) -> None:
+        self.callback, self.args = None, ()
+
+    def cancelled(self) -> bool:
+        return self.callback is None
+
+    def when(self) -> float | None:
+        return self.due
+
+
+class Scheduler:
+    """The true time, and all that is due now or later. Equal times keep the order of their scheduling."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.ready: deque[Handle] = deque()
+        self.running: Process
+        """The process whose callback runs."""
+        self.serials = itertools.count()
+        self.has_ended = False
+        self.failure: BaseException | None = None
+        """What has ended the run before its time."""
+        self._timers: list[tuple[float, int, Handle | Callable[[], object]]] = []
+
+    def fail(self, error: BaseException) -> None:
+        """End the run after this turn. The first error counts."""
+        if self.failure is None:
+            self.failure = error
+
+    def call_at(self, when: float, event: Callable[[], object]) -> None:
+        """Call a function of the simulation itself at a true time. No fault delays it."""
+        heappush(self._timers, (when, next(self.serials), event))
+
+    def add_timer(self, handle: Handle) -> None:
+        """Schedule a callback for the moment at which the clock of its process reads ``handle.due``."""
+        heappush(self._timers, (self._true_time(handle), next(self.serials), handle))
+
+    def retime(self) -> None:
+        """Move the timers after a clock has changed its rate or its reading."""
+        self._timers[:] = [
+            (self._true_time(event) if isinstance(event, Handle) else when, serial, event)
+            for when, serial, event in self._timers
+        ]
+        heapify(self._timers)
+
+    def run(self, is_done: Callable[[], bool], until: float) -> None:
+        """Run until ``is_done()``, a failure, the true time ``until``, or until nothing is scheduled."""
+        ready, timers = self.ready, self._timers
+        busy = 0
+        for turn in itertools.count(1):
+            if is_done() or self.failure is not None or self.now > until:
+                return
+            if ready:
+                busy += 1
+                if busy > FREE_TURNS:
+                    self.now += BUSY_TURN
+            elif timers and timers[0][0] <= until:
+                busy, self.now = 0, max(self.now, timers[0][0])
+            else:
+                return
+            while timers and timers[0][0] <= self.now:
+                event = heappop(timers)[2]
+                if not isinstance(event, Handle):
+                    event()
+                elif event.callback is not None:
+                    ready.append(event)
+            self._run_ready()
+            if not turn % TURNS_PER_COLLECTION:
+                gc.collect(1)
+
+    def clear(self) -> None:
+        """Forget all that is scheduled."""
+        self.ready.clear()
+        self._timers.clear()
+
+    def _run_ready(self) -> None:
+        ready, loop = self.ready, None
+        for _ in range(len(ready)):
+            handle = ready.popleft()
+            callback, process = handle.callback, handle.process
+            if callback is None or (process.is_hindered and process.holds_back(handle)):
+                continue
+            if handle.loop is not loop:
+                loop = handle.loop
+                asyncio._set_running_loop(loop)
+            self.running = process
+            try:
+                handle.context.run(callback, *handle.args)
+            except (SystemExit, KeyboardInterrupt):
+                raise
+            except BaseException as error:
+                message = f"exception in the callback {callback!r}"
+                handle.loop.call_exception_handler({"message": message, "exception": error})
+
+    def _true_time(self, handle: Handle) -> float:
+        assert handle.due is not None, "it is a timer"
+        return max(self.now, handle.process.machine.true_time(handle.due)) + LATENESS

@@ -1,0 +1,141 @@
+"""Hosts and the links between them: which are cut, how long they delay, and how much they carry."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from ipaddress import IPv4Address
+from math import inf
+from random import Random
+from typing import Any
+
+from rapid.errors import BindError, SettingsError
+from rapid.overlay.member import Endpoint
+from rapid.testing.engine.connections import Connection, Server
+from rapid.testing.engine.process import Machine, Process
+from rapid.testing.engine.scheduler import Scheduler
+from rapid.transport.grpc_options import Options
+from rapid.transport.transport import virtual_hosts
+
+LATENCY = (0.0002, 0.001)
+"""The least and the most seconds that a frame travels, as within a data centre."""
+_FIRST_ADDRESS = int(IPv4Address("250.0.0.1"))
+"""Reserved like the addresses of the real-time network, and far from them."""
+
+
+class Link:
+    """The direction from one host to another."""
+
+    __slots__ = ("bandwidth", "busy_until", "is_cut", "latency")
+
+    def __init__(self, latency: tuple[float, float], bandwidth: float) -> None:
+        self.latency = latency
+        self.bandwidth = bandwidth
+        self.is_cut = False
+        self.busy_until = 0.0
+
+
+class Wires:
+    """All hosts of a virtual network and their connections."""
+
+    def __init__(
+        self, scheduler: Scheduler, random: Random, epoch_ns: int, trace: Callable[[str], object]
+    ) -> None:
+        self.scheduler = scheduler
+        self.random = random
+        self.epoch_ns = epoch_ns
+        self.trace = trace
+        self.hosts: dict[str, Host] = {}
+        self.processes: list[Process] = []
+        """All that ever ran."""
+        self.connections: dict[Connection, None] = {}
+        self.default = Link(LATENCY, inf)
+        self.links: dict[tuple[Host, Host], Link] = {}
+        self._side_of: dict[Host, int] = {}
+        # addresses decide the rings and the owners, so each seed has others
+        self._first = _FIRST_ADDRESS + (random.getrandbits(16) << 8)
+
+    def add_host(self) -> Host:
+        number = len(self.hosts)
+        host = Host(self, str(IPv4Address(self._first + number)), f"m{number + 1}")
+        self.hosts[host.address] = virtual_hosts[host.address] = host
+        return host
+
+    def start_process(self, machine: Machine) -> Process:
+        process = Process(self.scheduler, machine, Random(self.random.getrandbits(64)), self._locate)
+        self.processes.append(process)
+        return process
+
+    def link(self, source: Host, target: Host) -> Link:
+        if (link := self.links.get((source, target))) is None:
+            link = self.links[source, target] = Link(self.default.latency, self.default.bandwidth)
+        return link
+
+    def divide(self, side_of: dict[Host, int]) -> None:
+        """Replace the partition. Hosts without a side share one."""
+        self._side_of = side_of
+        self.changed()
+
+    def is_routed(self, source: Host, target: Host) -> bool:
+        """Whether packets get from one host to another now."""
+        side_of = self._side_of
+        return (
+            side_of.get(source) == side_of.get(target)
+            and not (source.is_off or target.is_off)
+            and not self.link(source, target).is_cut
+        )
+
+    def changed(self) -> None:
+        """Have all connections act on a fault that has begun or ended."""
+        for connection in list(self.connections):
+            connection.reconsider()
+
+    def close(self) -> None:
+        for address in self.hosts:
+            virtual_hosts.pop(address, None)
+
+    def _locate(self, address: str) -> Process:
+        if (host := self.hosts.get(address)) is None:
+            raise SettingsError(
+                "listen", f"{address} is not on this virtual network; listen on network.address()"
+            )
+        return host.boot()
+
+
+class Host:
+    """One address, with its machine and the process that runs there."""
+
+    def __init__(self, wires: Wires, address: str, name: str) -> None:
+        self.wires = wires
+        self.address = address
+        self.machine = Machine(wires.scheduler, name, wires.epoch_ns)
+        self.process = wires.start_process(self.machine)
+        self.servers: dict[int, Server] = {}
+        self.is_off = False
+        """Whether the machine has lost power or sleeps, so that not even its kernel answers."""
+
+    def boot(self) -> Process:
+        """Return the process of this host, which is a new one after a crash."""
+        if self.process.is_dead:
+            self.process = self.wires.start_process(self.machine)
+            self.is_off = False
+            self.wires.changed()
+        return self.process
+
+    def crash(self, *, silent: bool) -> None:
+        """Kill the process. Its kernel ends the connections; with ``silent``, only at the next start."""
+        self.is_off = silent
+        self.servers.clear()
+        self.process.kill()
+        for connection in list(self.wires.connections):
+            connection.reset(self)
+        self.wires.changed()
+
+    def bind(self, port: int, service: Any, options: Options) -> tuple[Server, int]:
+        port = port or next(free for free in range(49152, 65536) if free not in self.servers)
+        if port in self.servers:
+            raise BindError(f"cannot listen on {self.address}:{port}: Address already in use")
+        self.servers[port] = Server(self, port, service, options)
+        return self.servers[port], port
+
+    def dial(self, endpoint: Endpoint, options: Options) -> Connection:
+        return Connection(self, self.wires.hosts.get(endpoint.host), endpoint.port, options)

@@ -1,0 +1,73 @@
+"""Turns an async function into a test in virtual time, which runs once for each seed."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Awaitable, Callable, Iterable
+from contextvars import ContextVar
+from typing import Any, overload
+
+from rapid.arguments import require_whole
+from rapid.errors import SettingsError
+from rapid.settings import Settings
+from rapid.testing.virtual_network import VirtualNetwork
+
+AsyncTest = Callable[..., Awaitable[object]]
+Test = Callable[..., None]
+
+chosen_seed: ContextVar[int | None] = ContextVar("chosen_seed", default=None)
+"""The seed for which the pytest plugin calls the present test."""
+
+
+@overload
+def virtual(test: AsyncTest, /) -> Test: ...
+@overload
+def virtual(
+    *, settings: Settings | None = None, seeds: int | Iterable[int] = 1, **options: Any
+) -> Callable[[AsyncTest], Test]: ...
+def virtual(
+    test: AsyncTest | None = None,
+    /,
+    *,
+    settings: Settings | None = None,
+    seeds: int | Iterable[int] = 1,
+    **options: Any,
+) -> Test | Callable[[AsyncTest], Test]:
+    """Make an async test run in virtual time. Its parameter ``network`` gets a :class:`VirtualNetwork`.
+
+    The result is a plain function, so pytest needs no plugin for asyncio. Other parameters stay fixtures.
+
+    Args:
+        test: The test, when the decorator is used without arguments.
+        settings: The default settings of the members.
+        seeds: How many seeds to run, from 0 on, or which. ``pytest --rapid-seeds`` replaces them.
+        options: Further arguments of :class:`VirtualNetwork`.
+    """
+    if not isinstance(seeds, Iterable):
+        require_whole("seeds", seeds, 1)
+    listed = tuple(seeds if isinstance(seeds, Iterable) else range(seeds))
+    if not listed or "seed" in options:
+        raise SettingsError("seeds", "give their number or a list of them, as in seeds=[17]")
+
+    def decorate(test: AsyncTest) -> Test:
+        if not inspect.iscoroutinefunction(test) or "network" not in inspect.signature(test).parameters:
+            raise SettingsError("test", f"expected an async function with a parameter network, not {test!r}")
+        signature = inspect.signature(test)
+        others = signature.replace(
+            parameters=[one for name, one in signature.parameters.items() if name != "network"]
+        )
+
+        @functools.wraps(test)
+        def run(*args: Any, **kwargs: Any) -> None:
+            __tracebackhide__ = True
+            given, chosen = others.bind(*args, **kwargs).arguments, chosen_seed.get()
+            for seed in listed if chosen is None else [chosen]:
+                VirtualNetwork(settings, seed=seed, **options).run(
+                    lambda network: test(network=network, **given)
+                )
+
+        vars(run).update(__signature__=others, rapid_seeds=listed)
+        return run
+
+    return decorate if test is None else decorate(test)
