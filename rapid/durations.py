@@ -89,6 +89,13 @@ def to_seconds(field: str, value: object) -> float | None:
         seconds = total_seconds()
     if not isinstance(seconds, int | float) or seconds != seconds:
         raise SettingsError(
-            field, f"{value!r} is not a duration; give a number of seconds, a timedelta, or text such as '5m'"
+            field, f"{value!r} is not a number; take one of seconds, a timedelta, or text such as '5m'"
         )
+    return seconds
+
+
+def require_seconds(field: str, value: Duration | None) -> float:
+    """Return the seconds of an argument for which None has no meaning."""
+    if (seconds := to_seconds(field, value)) is None:
+        raise SettingsError(field, "None is not a number; take one of seconds, or text such as '5m'")
     return seconds

@@ -29,8 +29,8 @@ _QUOTES = ('""', "''", "\u201c\u201d", "\u2018\u2019")
 _QUOTE = "\"'`\u201c\u201d\u2018\u2019"
 _ITEM = rf"[\[(]*[{_QUOTE}]?(\[[^\[\]:]*:[^\[\]]*\]:\d+|[^\[\](){_QUOTE}]*)[{_QUOTE}]?[\])]*"
 """An item with the brackets and quotation marks of a list around it. Those of ``[::1]:7400`` belong to it."""
-_DECORATION = r"\s*((```|~~~)\w*|---|\.\.\.)\s*$|(\s*[-*](?=\s|$))+"
-"""A Markdown fence, the marks around a YAML document, and the bullets of a list."""
+_DECORATION = r"\s*((```|~~~)\w*|//.*|---|\.\.\.)\s*$|(\s*[-*](?=\s|$))+"
+"""A Markdown fence, a comment in JSON, the marks around a YAML document, and the bullets of a list."""
 _NO_ADDRESS = {"null", "none", "nil", "<none>", "<nil>", "<pending>", "n/a", "-", "~"}
 """What tools print for an instance that has no address yet."""
 _HEADER = r"(?i:ips?|address(es)?|(host)?names?)|HOSTS?|\w*IpAddress|[A-Z_-]+[_-](IP|ADDRESS)"
@@ -87,6 +87,16 @@ def parse_int(text: str) -> int:
 def parse_duration(text: str) -> float:
     """Return the seconds in ``1.5``, ``inf``, or amounts with units such as ``500ms`` and ``1m30s``."""
     return parse_seconds(unquote(text))
+
+
+def duration(text: str) -> float:
+    """Parse a duration as the ``type`` of an argparse option, which hides the cause of a ValueError."""
+    from argparse import ArgumentTypeError
+
+    try:
+        return parse_duration(text)
+    except ValueError as problem:
+        raise ArgumentTypeError(str(problem)) from None
 
 
 def split_list(text: str) -> list[str]:

@@ -8,13 +8,16 @@ from math import inf
 from typing import Any
 
 from rapid.arguments import require_number
+from rapid.durations import require_seconds
 from rapid.errors import SettingsError
 from rapid.records import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """How one member detects, agrees, joins and leaves. Every time is in seconds.
+    """How one member detects, agrees, joins and leaves.
+
+    Every time is in seconds. It may also be given as a ``timedelta``, or as text such as ``"500ms"``.
 
     ``k``, ``h``, ``l`` and ``message_limit`` must be equal in a whole cluster, and ``lease`` except during a
     rollout. All others may differ between members.
@@ -134,7 +137,11 @@ class Settings:
 
     def __post_init__(self) -> None:
         for field in fields(self):
-            require_number(field.name, getattr(self, field.name), whole=field.type == "int")
+            value = getattr(self, field.name)
+            if field.type == "int":
+                require_number(field.name, value, whole=True)
+            else:
+                object.__setattr__(self, field.name, require_seconds(field.name, value))
         for names, holds, problem in _CHECKS:
             for name in names.split():
                 value = getattr(self, name)

@@ -65,7 +65,7 @@ def test_a_cluster_refuses_options_that_are_not_valid(
         ({"view_history": 1.5}, "view_history: 1.5 is not a whole number; take one"),
         ({"view_history": 2**70}, "view_history: 1180591620717411303424; take 1 to 2147483647"),
         ({"message_limit": 2**31 - 1}, "message_limit: 2147483647; take 65536 to 1073741824"),
-        ({"probe_interval": "1"}, "probe_interval: '1' is not a number; take one"),
+        ({"probe_interval": "1x"}, "probe_interval: '1x': expected a number of seconds"),
         ({"join_timeout": None}, "join_timeout: None is not a number; take one"),
         ({"quorum_timeout": float("nan")}, "quorum_timeout: nan is not a number; take one"),
     ],

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from rapid import SettingsError
+from rapid import Settings, SettingsError
 from rapid.durations import to_seconds
 
 
@@ -41,12 +41,18 @@ def test_forms_of_an_argument(value, seconds):
         ("PT5S", "ISO 8601"),
         ("-5m", "not negative"),
         ("9" * 10**6 + "x", "too many"),
-        ("nan", "not a duration"),
-        (float("nan"), "not a duration"),
-        (b"5m", "not a duration"),
+        ("nan", "not a number"),
+        (float("nan"), "not a number"),
+        (b"5m", "not a number"),
     ],
     ids=lambda value: repr(value)[:20],
 )
 def test_a_refusal_names_the_argument_and_the_cause(value, cause):
     with pytest.raises(SettingsError, match=f"^every: .*{cause}"):
         to_seconds("every", value)
+
+
+def test_settings_hold_seconds():
+    assert Settings.wan(lease="1m", probe_timeout=timedelta(seconds=2)) == Settings.wan(
+        lease=60, probe_timeout=2
+    )

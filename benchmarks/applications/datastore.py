@@ -25,6 +25,7 @@ from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.bench.network import Network, between, obstacle
 from rapid.bench.origin import origin
 from rapid.bench.rings import rings
+from rapid.parsing import duration
 
 PORT = 7400
 LIMIT = 60.0
@@ -128,9 +129,11 @@ def main() -> int:
     parser.add_argument("--servers", type=int, default=16)
     parser.add_argument("--clients", type=int, default=8)
     parser.add_argument("--rate", type=float, default=200.0, help="transactions a second")
-    parser.add_argument("--settle", type=float, default=5.0, metavar="SECONDS")
-    parser.add_argument("--before", type=float, default=15.0, metavar="SECONDS", help="with a whole network")
-    parser.add_argument("--after", type=float, default=45.0, metavar="SECONDS", help="with the black hole")
+    parser.add_argument("--settle", type=duration, default=5.0, metavar="SECONDS")
+    parser.add_argument(
+        "--before", type=duration, default=15.0, metavar="SECONDS", help="with a whole network"
+    )
+    parser.add_argument("--after", type=duration, default=45.0, metavar="SECONDS", help="with the black hole")
     parser.add_argument("--runs", type=int, default=1)
     options = parser.parse_args()
     if (reason := obstacle()) is not None:

@@ -27,6 +27,7 @@ from rapid.bench.deployment import AT_ONCE
 from rapid.bench.origin import origin
 from rapid.bench.peers import Peer, build, named
 from rapid.bench.progress import Progress
+from rapid.parsing import duration
 
 LIMIT = 120.0
 """The timeout of each step, in seconds."""
@@ -98,9 +99,9 @@ def main() -> int:
         "--how", choices=list(HOW), default="kill", help="freeze: they fall silent (%(default)s)"
     )
     parser.add_argument("--rate", type=float, default=500.0, help="requests a second")
-    parser.add_argument("--settle", type=float, default=5.0, metavar="SECONDS")
-    parser.add_argument("--before", type=float, default=10.0, metavar="SECONDS", help="with all backends")
-    parser.add_argument("--after", type=float, default=30.0, metavar="SECONDS", help="from the failure on")
+    parser.add_argument("--settle", type=duration, default=5.0, metavar="SECONDS")
+    parser.add_argument("--before", type=duration, default=10.0, metavar="SECONDS", help="with all backends")
+    parser.add_argument("--after", type=duration, default=30.0, metavar="SECONDS", help="from the failure on")
     parser.add_argument("--runs", type=int, default=1)
     options = parser.parse_args()
     try:

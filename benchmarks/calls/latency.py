@@ -16,6 +16,7 @@ from importlib.util import find_spec
 
 from rapid.agent.fleet import Fleet
 from rapid.agent.reports import Report
+from rapid.parsing import duration
 
 COLUMNS = {
     "median": "median latency, µs",
@@ -47,7 +48,7 @@ async def measure(system: str, size: int, seconds: float) -> Report:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--size", type=int, default=64, help="bytes in each direction (default: 64)")
-    parser.add_argument("--seconds", type=float, default=3.0, help="of each measurement (default: 3)")
+    parser.add_argument("--seconds", type=duration, default=3.0, help="of each measurement (default: 3)")
     parser.add_argument("--rounds", type=int, default=5, help="the table has their medians (default: 5)")
     parser.add_argument("--json", action="store_true", help="print the figures of each round as JSON")
     options = parser.parse_args()

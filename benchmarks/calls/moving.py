@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable
 import rapid
 from benchmarks.calls.launch import launch
 from rapid.agent.fleet import Fleet
+from rapid.parsing import duration
 
 BATCH = 8
 """Members that start at once."""
@@ -72,7 +73,7 @@ def main() -> None:
     parser.add_argument("--moves", type=int, default=40)
     parser.add_argument("--size", type=int, default=1_000_000, help="bytes of state (default: 1000000)")
     parser.add_argument("--how", choices=["update", "leave"], default="update", help="what moves the shard")
-    parser.add_argument("--settle", type=float, default=1.0, help="seconds before each move (default: 1)")
+    parser.add_argument("--settle", type=duration, default=1.0, help="seconds before each move (default: 1)")
     parser.add_argument("--json", action="store_true", help="print the longest call of each move as JSON")
     options = parser.parse_args()
     if options.members < 3 or options.moves < 1:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from benchmarks.calls.launch import launch
 from rapid.agent.fleet import AgentProcess, Fleet
+from rapid.parsing import duration
 
 SAMPLES = 10
 
@@ -49,7 +50,7 @@ async def run(options: argparse.Namespace) -> int:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=300.0)
+    parser.add_argument("--seconds", type=duration, default=300.0)
     parser.add_argument("--callers", type=int, default=4, help="processes that call (default: 4)")
     parser.add_argument(
         "--in-flight", type=int, default=1500, help="calls of each (default: 1500, over the limit)"

@@ -24,6 +24,7 @@ from benchmarks.exclusive.record import JOB
 from benchmarks.exclusive.workers import MEMBER, Workers
 from rapid.bench.addresses import free_addresses
 from rapid.bench.origin import origin
+from rapid.parsing import duration
 from rapid.runtime.clock import clock
 
 WITHIN = 60.0
@@ -129,7 +130,7 @@ def main() -> int:
     parser.add_argument("--voters", type=int, metavar="COUNT", help="how many members vote; all by default")
     parser.add_argument("--shards", type=int, default=90)
     parser.add_argument("--turns", type=int, default=20, help="each has five changes, every other two more")
-    parser.add_argument("--settle", type=float, default=0.5, metavar="SECONDS", help="after each change")
+    parser.add_argument("--settle", type=duration, default=0.5, metavar="SECONDS", help="after each change")
     parser.add_argument("--seed", type=int, default=1, help="chooses the members")
     options = parser.parse_args()
     options.voters = options.members if options.voters is None else options.voters

@@ -27,6 +27,7 @@ from rapid.bench.network import Host, Network, inbound, obstacle, outbound
 from rapid.bench.origin import origin
 from rapid.bench.peers import BUILT, build, named
 from rapid.bench.progress import Progress
+from rapid.parsing import duration
 from rapid.runtime.clock import clock
 
 PORT = 7400
@@ -159,10 +160,10 @@ def main() -> int:
     parser.add_argument("--out", type=Path, default=Path("build/exclusive/faults"), metavar="DIR")
     parser.add_argument("--systems", default=",".join(SYSTEMS), metavar="NAME,...")
     parser.add_argument("--members", type=int, default=5)
-    parser.add_argument("--settle", type=float, default=3.0, metavar="SECONDS", help="after each fault")
-    parser.add_argument("--window", type=float, default=5.0, metavar="SECONDS", help="to count packets")
-    parser.add_argument("--stop", type=float, default=10.0, metavar="SECONDS")
-    parser.add_argument("--cut", type=float, default=30.0, metavar="SECONDS")
+    parser.add_argument("--settle", type=duration, default=3.0, metavar="SECONDS", help="after each fault")
+    parser.add_argument("--window", type=duration, default=5.0, metavar="SECONDS", help="to count packets")
+    parser.add_argument("--stop", type=duration, default=10.0, metavar="SECONDS")
+    parser.add_argument("--cut", type=duration, default=30.0, metavar="SECONDS")
     parser.add_argument("--runs", type=int, default=1, help="they are added to those in DIR")
     options = parser.parse_args()
     if (reason := obstacle()) is not None:

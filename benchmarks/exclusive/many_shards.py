@@ -8,6 +8,7 @@ import time
 from contextlib import AsyncExitStack
 
 import rapid
+from rapid.parsing import duration
 
 
 async def measure(count: int, lease: float, *, state: bool) -> tuple[float, float, int]:
@@ -60,7 +61,9 @@ def main() -> None:
     """Print one line for each number of shards."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("counts", nargs="*", type=int, default=[10_000, 100_000], help="numbers of shards")
-    parser.add_argument("--lease", type=float, default=20.0, help="seconds; a view must be handled within it")
+    parser.add_argument(
+        "--lease", type=duration, default=20.0, help="seconds; a view must be handled within it"
+    )
     parser.add_argument("--state", action="store_true", help="hand off a few bytes of state for each shard")
     arguments = parser.parse_args()
     for count in arguments.counts:

@@ -16,6 +16,7 @@ from statistics import median
 
 from rapid.bench.meter import Moment, measure
 from rapid.bench.origin import origin
+from rapid.parsing import duration
 
 PROCESS = Path(__file__).with_name("process.py")
 SUBJECTS = 10
@@ -73,8 +74,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.floor", description=__doc__)
     parser.add_argument("--nodes", type=int, default=50, metavar="N", help="processes, at least 2 (50)")
     parser.add_argument("--runs", type=int, default=3, metavar="N", help="of both variants in turn (3)")
-    parser.add_argument("--settle", type=float, default=4, metavar="SECONDS", help="time to connect (4)")
-    parser.add_argument("--window", type=float, default=10, metavar="SECONDS", help="time to measure (10)")
+    parser.add_argument("--settle", type=duration, default=4, metavar="SECONDS", help="time to connect (4)")
+    parser.add_argument("--window", type=duration, default=10, metavar="SECONDS", help="time to measure (10)")
     options = parser.parse_args()
     here = origin("shared")
     print(f"{here.machine}; Python {here.python}; commit {here.code}\n")

@@ -21,6 +21,7 @@ from typing import Any
 from rapid.agent.fleet import AgentProcess, Fleet, Overdue
 from rapid.bench.addresses import free_addresses
 from rapid.bench.peers import BUILT, PEERS, TOOLCHAIN_MISSING, Peer, build_environment, named
+from rapid.parsing import duration
 
 Result = dict[str, Any]
 
@@ -126,9 +127,9 @@ def main() -> int:
     )
     parser.add_argument("peers", nargs="*", metavar="PEER", help="all, by default")
     parser.add_argument("--nodes", type=int, default=5)
-    parser.add_argument("--within", type=float, default=60.0, metavar="SECONDS", help="for each step")
+    parser.add_argument("--within", type=duration, default=60.0, metavar="SECONDS", help="for each step")
     parser.add_argument(
-        "--settle", type=float, default=5.0, metavar="SECONDS", help="before the kill (%(default)s)"
+        "--settle", type=duration, default=5.0, metavar="SECONDS", help="before the kill (%(default)s)"
     )
     options = parser.parse_args()
     if options.nodes < 3:

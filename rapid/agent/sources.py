@@ -296,6 +296,7 @@ def _hint(text: str, problem: Exception) -> str:
     for pattern, hint in (
         (r"[\u201c\u201d\u2018\u2019]", "replace the typographic quotation marks with straight ones"),
         (r"[\u00a0\u200b\ufeff]", "the line contains an invisible character, such as a no-break space"),
+        (r"^\s*```", "remove the Markdown fence around the file"),
         (r'".*\\', "write a path with backslashes in single quotation marks"),
         (r"^\s*[\w-]+\s*:", "write NAME = VALUE, not NAME: VALUE"),
         (r"""=\s*\[?\s*(?!true\b|false\b|[\d.]+\s*$)[^\s"'\[{]""", "put text in quotation marks"),

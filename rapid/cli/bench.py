@@ -23,8 +23,8 @@ from rapid.bench.runner import run_plans
 from rapid.bench.runs import Run, load
 from rapid.bench.store import FAILED, MISSING, SPOILED, Store
 from rapid.bench.testbed import open_testbed
-from rapid.cli.pairs import duration
 from rapid.errors import RapidError
+from rapid.parsing import duration
 from rapid.simulation import Processors
 
 FILE = Path("bench.sqlite")

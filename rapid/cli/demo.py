@@ -16,7 +16,7 @@ from rapid.agent.printable import printable
 from rapid.agent.signals import call_at, ending_signals
 from rapid.cli.agreement import summary
 from rapid.cli.display import Display, display_for
-from rapid.cli.pairs import duration
+from rapid.parsing import duration
 
 AT_ONCE = 8
 """The number of interpreters that start at the same time. More would only wait for the processors."""

@@ -1,14 +1,12 @@
-"""Converts arguments that several commands share: ``KEY=VALUE`` pairs and durations."""
+"""Converts the ``KEY=VALUE`` arguments of several commands."""
 
 from __future__ import annotations
 
-import argparse
 from collections.abc import Iterable
 
 from rapid.agent.sources import print_warning
 from rapid.agent.values import read_pair
 from rapid.errors import MetadataError
-from rapid.parsing import parse_duration
 
 
 def metadata_of(pairs: Iterable[str]) -> dict[str, str]:
@@ -26,11 +24,3 @@ def metadata_of(pairs: Iterable[str]) -> dict[str, str]:
     for doubt in dict.fromkeys(doubts):
         print_warning(f"metadata: {doubt} (--metadata)")
     return metadata
-
-
-def duration(text: str) -> float:
-    """Parse the value of an option as seconds, or as a duration such as ``500ms``."""
-    try:
-        return parse_duration(text)
-    except ValueError as problem:
-        raise argparse.ArgumentTypeError(str(problem)) from None

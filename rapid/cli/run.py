@@ -18,10 +18,10 @@ from rapid.agent.printable import printable
 from rapid.agent.reports import Report
 from rapid.agent.sources import configured, print_warning, written_in
 from rapid.cli import agent
-from rapid.cli.pairs import duration
 from rapid.command.shard_list import parse_shards
 from rapid.errors import EndpointError, MetadataError, RapidError, SettingsError
 from rapid.log import configured_by
+from rapid.parsing import duration
 
 if TYPE_CHECKING:
     from rapid.agent.service import AgentService

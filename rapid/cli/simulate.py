@@ -15,10 +15,10 @@ from math import inf
 
 from rapid import deprecated
 from rapid.cli import studies
-from rapid.cli.pairs import duration
 from rapid.cli.studies import jobs
 from rapid.cli.workers import pool
 from rapid.errors import RapidError
+from rapid.parsing import duration
 from rapid.simulation.random_worlds.by_seed import never_occurred, run_seed
 from rapid.simulation.random_worlds.outcome import Outcome
 

@@ -10,10 +10,10 @@ from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from rapid.arguments import require_number, require_timeout
 from rapid.declarative.database import require_location
 from rapid.declarative.planner import Planner
 from rapid.declarative.published import Owners
+from rapid.durations import Duration, require_seconds, to_seconds
 from rapid.errors import MissingExtraError, SettingsError, StateError, WaitTimeout
 from rapid.views.hashing import Key
 from rapid.views.token import FencingToken
@@ -62,15 +62,15 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
         database: str | os.PathLike[str] | None = None,
         policy: PolicySource | None = None,
         columns: Mapping[str, int | str] | None = None,
-        deadline: float = 1.0,
+        deadline: Duration = 1.0,
         name: str = "",
         handle: Callable[[Key, bytes, FencingToken], Awaitable[bytes]] | None = None,
         drain: Callable[[Key, FencingToken], Awaitable[object]] | None = None,
         save: Callable[[Key], Awaitable[bytes | None]] | None = None,
         restore: Callable[[Key, bytes | None], Awaitable[object]] | None = None,
-        handoff_timeout: float = 10.0,
-        retry: float | None = 1.0,
-        hung_after: float = 10.0,
+        handoff_timeout: Duration = 10.0,
+        retry: Duration | None = 1.0,
+        hung_after: Duration = 10.0,
         move_when_hung: bool = False,
     ) -> None:
         super().__init__(
@@ -87,7 +87,7 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
             hung_after=hung_after,
             move_when_hung=move_when_hung,
         )
-        require_number("deadline", deadline)
+        deadline = require_seconds("deadline", deadline)
         if not 0 <= deadline < inf:
             raise SettingsError("deadline", f"{deadline} s; expected a finite time, at least 0")
         self._member = cluster
@@ -100,7 +100,7 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
         """Why the plan is missing or out of date; None if all is well."""
         return self._planner.find_problem(self._member.view)
 
-    async def replan(self, timeout: float | None = 30.0) -> None:  # noqa: ASYNC109 - the error has the cause
+    async def replan(self, timeout: Duration | None = 30.0) -> None:  # noqa: ASYNC109 - the error says why
         """Have the leader read the tables and plan anew. Call it on any member after the tables changed.
 
         It returns when :meth:`owner` follows the new plan. After an error the last plan stays, and the
@@ -113,7 +113,7 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
             StateError: The leader cannot read the database, or the block is not entered.
             WaitTimeout: No answer came within ``timeout`` seconds.
         """
-        require_timeout(timeout)
+        timeout = to_seconds("timeout", timeout)
         state = self._require_entered().state
         try:
             async with asyncio.timeout(timeout) as limit:

@@ -10,7 +10,6 @@ from time import monotonic
 
 from sqlglot import exp
 
-from rapid.arguments import require_number
 from rapid.declarative.database import PREFIX, Connection, adapt
 from rapid.declarative.errors import DataError, PolicyError
 from rapid.declarative.judge import Judge
@@ -21,6 +20,7 @@ from rapid.declarative.policy import PolicySource, parse
 from rapid.declarative.search import Search
 from rapid.declarative.solver import start_solver
 from rapid.declarative.tables import Relation, Snapshot, read_relation
+from rapid.durations import Duration, require_seconds
 from rapid.log import log
 
 
@@ -119,7 +119,7 @@ class Model:
             require_numbers(snapshot.db, self._numeric_uses, self._statements, self._tables.values())
             return tuple(bound.name for bound in Judge(snapshot, self._statements).violated())
 
-    def solve(self, deadline: float = 1.0) -> Plan:
+    def solve(self, deadline: Duration = 1.0) -> Plan:
         """Find values for all decisions. This blocks: call it on a thread, not on an event loop.
 
         Args:
@@ -134,13 +134,12 @@ class Model:
             SolveTimeout: No plan was found in time, not even a greedy one.
             DataError: A value cannot be calculated with, such as text in place of a number.
         """
-        return self._solve(deadline, lambda snapshot: None)
+        return self._solve(require_seconds("deadline", deadline), lambda snapshot: None)
 
     # for the other modules of this package
 
     def _solve(self, deadline: float, prepare: Callable[[Snapshot], None]) -> Plan:
         """Solve on a copy of the tables, which ``prepare`` may change first."""
-        require_number("deadline", deadline)
         until = monotonic() + deadline
         if not self._has_decisions:
             log.report(WARNING, "the policy decides nothing: none of its tables has a controllable__ column")

@@ -9,9 +9,9 @@ from logging import WARNING
 from time import monotonic
 from typing import Generic, cast
 
-from rapid.arguments import require_number
 from rapid.declarative.database import Database, SQLite, adapt, connect, is_url, open_file, require_location
 from rapid.declarative.stored import require_format
+from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError, StateError
 from rapid.log import log
 from rapid.views.hashing import Key
@@ -76,8 +76,8 @@ class Placed(Generic[Key]):
         SettingsError: ``interval`` is not above 0, or ``path`` is the URL of another kind of database.
     """
 
-    def __init__(self, path: str, table: str, *, interval: float = 0.02) -> None:
-        require_number("interval", interval)
+    def __init__(self, path: str, table: str, *, interval: Duration = 0.02) -> None:
+        interval = require_seconds("interval", interval)
         if interval <= 0:
             raise SettingsError("interval", f"{interval} s; take more than 0")
         self._location = str(path)

@@ -11,6 +11,7 @@ from types import MappingProxyType, TracebackType
 from typing import Any, Self
 
 from rapid.cluster import Cluster
+from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
 from rapid.integrations.services import service_address
 from rapid.overlay.member import Member
@@ -123,8 +124,9 @@ class FollowingChannel(_ChannelMethods):
         role: str | None = None,
         credentials: grpc.ChannelCredentials | None = None,
         options: Sequence[tuple[str, Any]] = (),
-        grace: float = 5.0,
+        grace: Duration = 5.0,
     ) -> None:
+        grace = require_seconds("grace", grace)
         if not grace >= 0:
             raise SettingsError("grace", f"{grace} s; take 0 or more")
         self._cluster = cluster

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from xxhash import xxh3_64_intdigest
 
 from rapid.arguments import require_bool, require_callable, require_whole
+from rapid.durations import Duration, to_seconds
 from rapid.errors import PlacementError, SettingsError
 from rapid.overlay.member import Member
 from rapid.views.hashing import HashRing, Key, RingKey, checked_keys, encode_key
@@ -86,10 +87,10 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         drain: Callable[[Key, FencingToken], Awaitable[object]] | None = None,
         save: Callable[[Key], Awaitable[bytes | None]] | None = None,
         restore: Callable[[Key, bytes | None], Awaitable[object]] | None = None,
-        handoff_timeout: float = 10.0,
-        retry: float | None = 1.0,
+        handoff_timeout: Duration = 10.0,
+        retry: Duration | None = 1.0,
         move_after: int | None = None,
-        hung_after: float = 10.0,
+        hung_after: Duration = 10.0,
         move_when_hung: bool = False,
     ) -> None:
         job = Job(
@@ -100,10 +101,10 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             drain=drain,
             save=save,
             restore=restore,
-            handoff_timeout=handoff_timeout,
-            retry=retry,
+            handoff_timeout=to_seconds("handoff_timeout", handoff_timeout),
+            retry=to_seconds("retry", retry),
             move_after=move_after,
-            hung_after=hung_after,
+            hung_after=to_seconds("hung_after", hung_after),
             move_when_hung=move_when_hung,
         )
         require_callable("ring", ring, "a function of a view, such as lambda view: view.ring(role='worker')")
@@ -163,7 +164,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         self,
         shard: Key,
         payload: bytes,
-        timeout: float | None = 10.0,  # noqa: ASYNC109 - the error says whether the handler ran
+        timeout: Duration | None = 10.0,  # noqa: ASYNC109 - the error says whether the handler ran
     ) -> bytes:
         """Run ``handle`` on the owner of a shard, and return its response.
 
@@ -181,7 +182,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             PlacementError: The block has no such shard.
         """
         self._require_shard(shard)
-        return await self._call(shard, payload, timeout)
+        return await self._call(shard, payload, to_seconds("timeout", timeout))
 
     def _require_shard(self, shard: Key) -> None:
         # placed shards come and go
