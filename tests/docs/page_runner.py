@@ -72,6 +72,9 @@ class PageRunner:
         for name in self.names.keys() - before:
             if name.startswith("test_"):
                 test = self.names[name]
+                if hasattr(test, "rapid_seeds"):  # virtual time has a loop of its own
+                    await asyncio.to_thread(test)
+                    continue
                 # rapid_network is the only fixture that the pages use
                 fixtures = [self.stack.enter_context(Network()) for _ in inspect.signature(test).parameters]
                 checked = test(*fixtures)
