@@ -38,14 +38,14 @@ class Workers:
         with (self.folder / f"{ACTIONS}.jsonl").open("a") as file:
             print(json.dumps({"t": time.monotonic(), "kind": kind, **fields}), file=file)
 
-    def start(self, host, options, source=ROOT, wrap=lambda *command: command):
+    def start(self, host, options, source=ROOT, wrap=lambda *command: command, program=worker.__file__):
         """Start a worker with the library in the folder ``source``, and return its name."""
         self._started += 1
         name = f"{host}-{self._started}"
         self.record("start", process=name, host=host)
         with (self.folder / f"{name}.jsonl").open("w") as out, (self.folder / f"{name}.log").open("w") as err:
             process = subprocess.Popen(
-                wrap(sys.executable, "-P", worker.__file__, json.dumps(options)),
+                wrap(sys.executable, "-P", program, json.dumps(options)),
                 stdin=subprocess.DEVNULL,
                 stdout=out,
                 stderr=err,

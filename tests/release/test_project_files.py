@@ -176,7 +176,7 @@ def test_the_citation_file_names_the_paper_and_its_authors() -> None:
 
 def test_groups_are_for_the_project_and_extras_for_users() -> None:
     groups, extras = CONFIGURATION["dependency-groups"], EXTRAS
-    assert not set(groups) & set(extras)
+    assert set(groups) & set(extras) <= {"bench"}, "only the deprecated group has the name of an extra"
     (every,) = extras["all"]
     named = re.fullmatch(r"rapid-membership\[(.+)\]", every)
     assert named is not None

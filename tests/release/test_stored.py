@@ -1,27 +1,32 @@
 """What a release stored opens, whole. ``write_stored.py`` had the releases write these files."""
 
+import asyncio
 import json
+import re
 import shutil
 import sqlite3
 from contextlib import closing
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 
 import pytest
 
 import rapid
 from rapid import cli
-from rapid.declarative import Placed, Placement
+from rapid.declarative import Placed, Placement, placed_shards
 from rapid.declarative.errors import Superseded
 from rapid.runtime.state_file import StateFile
 
-from .write_stored import POLICY, describe_state
+from .surface.running import wait_until
+from .write_stored import PERIOD, POLICY, WORK_ADDRESS, describe_state
 
 RECORDED = Path(__file__).parent / "recorded"
-STORED = json.loads((RECORDED / "0.1.0" / "stored.json").read_text())
+STORED = {file.parent.name: json.loads(file.read_text()) for file in sorted(RECORDED.glob("*/stored.json"))}
+each_release = pytest.mark.parametrize("release", STORED)
 
 
-def copied(name, folder, release="0.1.0"):
+def copied(name, folder, release):
     return Path(shutil.copy(RECORDED / release / name, folder))
 
 
@@ -48,30 +53,62 @@ def as_view(described):
     return rapid.View(described["cluster_id"], described["version"], described["digest"], members)
 
 
-@pytest.mark.parametrize("name", ["state.sqlite", "state-voting.sqlite"])
-def test_a_state_file_of_format_1_opens_and_can_be_saved_again(name, tmp_path):
-    path, expected = copied(name, tmp_path), STORED[name]
+@pytest.mark.parametrize(
+    ("release", "name"),
+    [(release, name) for release in STORED for name in STORED[release] if re.match(r"state.*\.", name)],
+)
+def test_a_state_file_opens_and_can_be_saved_again(release, name, tmp_path):
+    path, expected = copied(name, tmp_path, release), STORED[release][name]
     for _ in range(2):
-        with closing(StateFile(path, "orders")) as file:
+        with closing(StateFile(path, "" if name == "state-work.sqlite" else "orders")) as file:
             state = file.load(rapid.Endpoint.parse(expected["member"][0]), expected["k"])
             assert describe_state(state) == expected
             file.save(state)
     if name == "state.sqlite":
-        assert str(state.configuration.digest) == STORED["state view"]["digest"]
-    else:
+        assert str(state.configuration.digest) == STORED[release]["state view"]["digest"]
+    elif name == "state-voting.sqlite":
         assert state.proposal.digest == state.voted[1]
 
 
-async def test_placement_tables_without_a_version_answer_for_each_view(tmp_path):
-    path = copied("placement.sqlite", tmp_path)
-    for placed in STORED["placement.sqlite"]:
+async def test_a_voter_resumes_the_schedule_and_the_plan_in_its_state_file(tmp_path):
+    path, stored = copied("state-work.sqlite", tmp_path, "0.2.0"), STORED["0.2.0"]
+    started, ticks = asyncio.Queue(), asyncio.Queue()
+
+    async def work(shard, token):
+        started.put_nowait(shard)
+        await asyncio.Event().wait()
+
+    async def report(tick, token):
+        ticks.put_nowait(tick)
+
+    async with (
+        rapid.Cluster(WORK_ADDRESS, settings=rapid.Settings.local(), state=path) as cluster,
+        # without a database, only the stored plan can name the shards
+        placed_shards(cluster, work),
+        rapid.schedule(cluster, report, every=PERIOD, max_lateness=PERIOD),
+        asyncio.timeout(60),
+    ):
+        assert cluster.view.cluster_id == stored["state-work.sqlite"]["cluster_id"]
+        assert sorted([await started.get() for _ in stored["work"]["shards"]]) == stored["work"]["shards"]
+        tick = await ticks.get()
+        # each tick since the stored one is accounted for
+        missed = (tick - datetime.fromisoformat(stored["work"]["tick"])).total_seconds() / PERIOD - 1
+        await asyncio.to_thread(wait_until, lambda: cluster.stats["ticks_missed"] >= missed)
+        assert cluster.stats["ticks_missed"] - missed < 60
+
+
+@each_release
+async def test_placement_tables_answer_for_each_view(release, tmp_path):
+    path = copied("placement.sqlite", tmp_path, release)
+    for placed in STORED[release]["placement.sqlite"]:
         assert await Placed(str(path), "shards")(as_view(placed["view"])) == placed["owners"]
 
 
-async def test_a_leader_continues_placement_tables_without_a_version(tmp_path):
-    path = copied("placement.sqlite", tmp_path)
+@each_release
+async def test_a_leader_continues_placement_tables(release, tmp_path):
+    path = copied("placement.sqlite", tmp_path, release)
     before = rows(path)
-    first, last = (as_view(placed["view"]) for placed in STORED["placement.sqlite"])
+    first, last = (as_view(placed["view"]) for placed in STORED[release]["placement.sqlite"])
     with closing(sqlite3.connect(path, isolation_level=None)) as db:
         placement = Placement(db, POLICY, columns={"capacity": 30}, deadline=60)
         assert_kept(before, rows(path))
@@ -80,13 +117,15 @@ async def test_a_leader_continues_placement_tables_without_a_version(tmp_path):
         assert placement.place(first.token, last) is None
         following = replace(last, version=last.version + 1)
         assert not placement.place(following.token, following).moves
-    owners = [placed["owners"] for placed in STORED["placement.sqlite"]]
+    owners = [placed["owners"] for placed in STORED[release]["placement.sqlite"]]
     read = Placed(str(path), "shards")
     assert [await read(view) for view in (first, last, following)] == [*owners, owners[-1]]
 
 
-@pytest.mark.parametrize("release", [pytest.param("0.0.1", marks=pytest.mark.verify), "0.1.0"])
-def test_benchmark_results_of_format_1_are_reported(release, tmp_path, capsys):
+@pytest.mark.parametrize(
+    "release", [*(pytest.param(old, marks=pytest.mark.verify) for old in ("0.0.1", "0.1.0")), "0.2.0"]
+)
+def test_benchmark_results_are_reported(release, tmp_path, capsys):
     path = copied("results.sqlite", tmp_path, release)
     before = rows(path)
     assert cli.main(["bench", "report", str(path), "--out", str(tmp_path / "report")]) == 0
@@ -101,5 +140,6 @@ def test_benchmark_results_of_format_1_are_reported(release, tmp_path, capsys):
 FIGURES = {
     "0.0.1": ("0.078", "10.7", "105", "52.4", "0.891", "11.3", "137"),
     "0.1.0": ("0.095", "11.0", "104", "46.3", "0.545", "7.99", "86"),
+    "0.2.0": ("0.137", "11.2", "106", "46.2", "0.679", "11.3", "126"),
 }
 """From the report that each release made of its own file."""

@@ -20,26 +20,36 @@ from rapid.integrations import fastapi, prometheus
 
 from .surface import declared, python, running
 
-RECORDED = json.loads((Path(__file__).parent / "recorded" / "0.1.0" / "surface.json").read_text())
+RELEASES = {
+    version: json.loads((Path(__file__).parent / "recorded" / version / "surface.json").read_text())
+    for version in ("0.1.0", "0.2.0")
+}
+RECORDED = RELEASES["0.1.0"]
 OBSERVERS = declared.KINDS | running.KINDS
+
+
+def recorded(kind):
+    return {line for surface in RELEASES.values() for line in surface[kind]}
 
 
 def lost(kind):
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
-        return sorted(set(RECORDED[kind]) - OBSERVERS[kind]())
+        return sorted(recorded(kind) - OBSERVERS[kind]())
 
 
 def broken_signatures():
-    return [
+    found = {
         f"{path}: {problem}"
-        for path, parameters in RECORDED["signatures"].items()
+        for surface in RELEASES.values()
+        for path, parameters in surface["signatures"].items()
         for problem in python.broken_calls(parameters, pkgutil.resolve_name(path))
-    ]
+    }
+    return sorted(found)
 
 
 def test_no_python_name_or_import_path_is_lost():
-    assert python.missing_names(RECORDED["python"]) == []
+    assert python.missing_names(sorted(recorded("python"))) == []
 
 
 def test_every_call_is_still_accepted():
@@ -65,7 +75,8 @@ def test_a_cluster_takes_each_argument_of_the_release(path, tmp_path):
         "failure_detector": rapid.ConsecutiveDetector,
         "health_check": None,
     }
-    assert {"listen", *arguments} == set(python.parse(RECORDED["signatures"][path]).parameters)
+    for surface in RELEASES.values():
+        assert {"listen", *arguments} == set(python.parse(surface["signatures"][path]).parameters)
     assert pkgutil.resolve_name(path)(listen="127.0.0.1:0", **arguments).settings == arguments["settings"]
 
 

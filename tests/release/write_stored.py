@@ -1,8 +1,6 @@
 """Have a release write each format that it stores, into the folder that the argument names.
 
-Run it with the Python of an environment that has the release's sources installed as editable:
-
-    python -P tests/release/write_stored.py tests/release/recorded/NAME
+    cd RELEASE && PYTHONPATH=$PWD python -P CHECKOUT/tests/release/write_stored.py FOLDER
 
 ``stored.json`` gets the contents as that release reads them.
 """
@@ -16,6 +14,7 @@ import sys
 import tempfile
 from contextlib import AsyncExitStack, closing
 from pathlib import Path
+from unittest import mock
 
 import rapid
 
@@ -35,6 +34,9 @@ CHECK sum(shards.load) <= members.capacity;
 CREATE CONSTRAINT fewest_moves AS
 SELECT * FROM shards WHERE controllable__member = previous(controllable__member) MAXIMIZE count(*);
 """
+WORK_ADDRESS = "127.0.0.1:27402"
+"""A member resumes only at the address in its state file. This port is below the ephemeral ones."""
+PERIOD = 3
 
 
 def describe_view(view):
@@ -49,6 +51,7 @@ def describe_state(state):
         return [str(m.endpoint), str(m.node_id), m.votes, dict(m.metadata)]
 
     configuration = state.configuration
+    values = [[one.name, one.revision, one.data.hex()] for one in getattr(configuration, "values", ())]
     return {
         "member": member(state.member),
         "cluster_id": str(configuration.cluster_id),
@@ -59,7 +62,7 @@ def describe_state(state):
         "promised": list(state.promised),
         "voted": [list(state.voted[0]), str(state.voted[1])],
         "proposal": state.proposal and str(state.proposal.digest),
-    }
+    } | ({"values": values} if values else {})
 
 
 async def write_cluster(folder):
@@ -120,6 +123,45 @@ async def write_cluster(folder):
     }
 
 
+async def write_work(folder):
+    """Keep the state file of a sole voter that has run a schedule and published a plan."""
+    from rapid.declarative import placed_shards
+    from rapid.runtime.state_file import StateFile
+    from rapid.work.schedule import read_clock
+    from rapid.work.ticks import SECOND
+
+    ticks = asyncio.Queue()
+
+    async def report(tick, token):
+        ticks.put_nowait(tick)
+
+    def read_earlier_clock():
+        # the record must lie in the past on every machine that opens it
+        return read_clock() - 3 * 365 * 86400 * SECOND
+
+    with (
+        tempfile.TemporaryDirectory() as scratch,
+        mock.patch("rapid.work.schedule.read_clock", read_earlier_clock),
+    ):
+        with closing(sqlite3.connect(f"{scratch}/shards.sqlite")) as db:
+            db.executescript(SCHEMA)
+        rules = {"database": f"{scratch}/shards.sqlite", "policy": POLICY, "columns": {"capacity": 60}}
+        cluster = rapid.Cluster(WORK_ADDRESS, settings=rapid.Settings.local(), state=f"{scratch}/state")
+        async with (
+            cluster,
+            placed_shards(cluster, lambda *_: asyncio.Event().wait(), deadline=30, **rules) as block,
+        ):
+            while len(block.running) < 4:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+            async with rapid.schedule(cluster, report, every=PERIOD):
+                tick = await ticks.get()
+                shutil.copy(f"{scratch}/state", folder / "state-work.sqlite")
+            shards = sorted(block.running)
+        with closing(StateFile(shutil.copy(folder / "state-work.sqlite", scratch))) as file:
+            state = file.load(rapid.Endpoint.parse(WORK_ADDRESS), cluster.settings.k)
+    return {"state-work.sqlite": describe_state(state), "work": {"tick": tick.isoformat(), "shards": shards}}
+
+
 def write_results(folder):
     """Run the smallest benchmark, and keep its file and the text of its report."""
     file = folder / "results.sqlite"
@@ -137,5 +179,7 @@ if __name__ == "__main__":
     print("writing with", Path(rapid.__file__).parent)
     if hasattr(rapid, "shards"):
         contents = asyncio.run(write_cluster(target))
+        if hasattr(rapid, "schedule"):
+            contents |= asyncio.run(write_work(target))
         (target / "stored.json").write_text(json.dumps(contents, indent=1) + "\n")
     write_results(target)

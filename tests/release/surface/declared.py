@@ -3,6 +3,7 @@
 import argparse
 import ast
 import dataclasses
+import re
 import tomllib
 from collections.abc import Callable
 from pathlib import Path
@@ -38,7 +39,7 @@ def configuration():
     keys = [field.name for field in dataclasses.fields(agent_config.AgentConfig)]
     keys += [f"settings.{field.name}" for field in dataclasses.fields(rapid.Settings)]
     variables = [f"RAPID_{key.upper().replace('.', '__')}" for key in [*keys, "config"]]
-    project = tomllib.loads((Path(rapid.__file__).parents[1] / "pyproject.toml").read_text())["project"]
+    project = _read_project()["project"]
     return {
         *keys,
         *(f"settings.base = {base}" for base in agent_config.BASES),
@@ -46,6 +47,20 @@ def configuration():
         *(f"extra {name}" for name in project["optional-dependencies"]),
         *(f"script {name}" for name in project["scripts"]),
     }
+
+
+def checkout():
+    """Return the dependency groups and the targets of the Makefile, which the manual's commands name."""
+    makefile = (Path(rapid.__file__).parents[1] / "Makefile").read_text()
+    targets = re.findall(r"^([a-z][a-z-]*):", makefile, re.MULTILINE)
+    return {
+        *(f"group {name}" for name in _read_project()["dependency-groups"]),
+        *(f"make {name}" for name in targets),
+    }
+
+
+def _read_project():
+    return tomllib.loads((Path(rapid.__file__).parents[1] / "pyproject.toml").read_text())
 
 
 def counter_names():
@@ -77,6 +92,7 @@ def log_events(package=None):
 
 _LEVELS = {"debug", "info", "warning", "error", "exception", "report"}
 KINDS: dict[str, Callable[[], set[str]]] = {
+    "checkout": checkout,
     "commands": commands,
     "configuration": configuration,
     "counters": counter_names,

@@ -16,12 +16,14 @@ MODULES = (
     "rapid.discovery",
     "rapid.errors",
     "rapid.integrations",
+    "rapid.integrations.asgi",
     "rapid.integrations.fastapi",
     "rapid.integrations.grpc_channel",
     "rapid.integrations.health",
     "rapid.integrations.opentelemetry",
     "rapid.integrations.prometheus",
     "rapid.simulation",
+    "rapid.testing",
 )
 """The modules of the reference. All that they export is public."""
 DOCUMENTED = ("rapid.cli:main", "rapid.simulation.scenarios:minority", "rapid.simulation.worlds:run_seed")

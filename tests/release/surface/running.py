@@ -20,6 +20,7 @@ from rapid import cli
 
 DATA = {"metadata", "counts", "faults", "observers", "subjects", "/placement .members"}
 """Objects whose keys are data."""
+GETS = "/ /members /view /views /alerts /why /events /counters /metrics /livez /readyz /placement"
 PLACEMENT = Path(__file__).parents[1] / "recorded" / "0.1.0" / "placement.sqlite"
 
 
@@ -27,7 +28,8 @@ def keys(source, value, path=""):
     """Return the path of each key in a JSON value, with the type of the value unless that is null."""
     found = set()
     if isinstance(value, dict) and path.rpartition(".")[2] not in DATA and f"{source} {path}" not in DATA:
-        for key, inner in value.items():
+        for name, inner in value.items():
+            key = "ENDPOINT" if name.startswith("127.0.0.1:") else name
             found |= {f"{source} {path}.{key}"} | keys(source, inner, f"{path}.{key}")
     elif isinstance(value, list):
         for inner in value:
@@ -65,6 +67,10 @@ def agent():
         found |= keys("rapid why", command("why", victim, "--admin", admin))
         found |= keys("rapid members", command("members", "--admin", admin))
         found |= _routes(admin, victim)
+        with _working_member(seed) as worker:
+            first.until(lambda line: line.get("version", 0) >= worker.view.version)
+            found |= keys("rapid members", command("members", "--admin", admin))
+            found |= _routes(admin, victim, gets="/members /view /work /targets")
         found |= keys("rapid leave", command("leave", "--admin", admin))
         first.until(lambda line: line["event"] == "left")
         for line in first.lines:
@@ -72,10 +78,22 @@ def agent():
     return found | _rare_reports()
 
 
-def _routes(admin, victim):
+def _wait_for_stop(shard, token, stop):
+    stop.wait()
+
+
+@contextlib.contextmanager
+def _working_member(*seeds):
+    """Run a member with a block of shards that has items."""
+    cluster = rapid.blocking.Cluster("127.0.0.1:0", seeds=seeds, settings=rapid.Settings.local())
+    with cluster, rapid.blocking.shards(cluster, ["a"], _wait_for_stop, name="orders") as block:
+        wait_until(lambda: block.running)
+        yield cluster
+
+
+def _routes(admin, victim, gets=GETS):
     found = set()
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    gets = "/ /members /view /views /alerts /why /events /counters /metrics /livez /readyz /placement"
     for method, path in [
         *(("GET", path) for path in gets.split()),
         ("POST", "/update"),
@@ -201,14 +219,17 @@ def metrics():
     collector = ClusterCollector(cluster)
     instrumentation = Instrumentation(cluster, meter_provider=meters, tracer_provider=tracers)
     found = set()
-    with cluster, contextlib.closing(instrumentation):
+    shards = rapid.blocking.shards(cluster, ["a"], _wait_for_stop, name="orders")
+    with cluster, contextlib.closing(instrumentation), shards:
         cluster.update(metadata={"role": "a"})
+        wait_until(lambda: shards.running)
         wait_until(lambda: spans)
         families = {name.partition(":")[0] for name in COUNTERS if ":" in name}
         counted = CounterCollector({name: 1 for name in COUNTERS if name not in families})
         for family in (*collector.collect(), *counted.collect()):
             for sample in family.samples:
                 labels = ",".join(f"{name}={value}" for name, value in sample.labels.items())
+                labels = labels.replace(cluster.view.cluster_id, "ID")
                 found.add(f"prometheus {family.type} {sample.name}{{{labels}}}")
         for kind, arguments, named in meters.get_meter().method_calls:
             name = arguments[0] if arguments else named["name"]
