@@ -1,4 +1,4 @@
-"""Try the library with the dependencies that other people have; ``make compat`` runs this."""
+"""Try the library against earlier releases and other dependencies; ``make compat`` runs this."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-from . import beside, first_release, mixed, rolling, upgrade
+from . import behaviour, beside, first_release, mixed, rolling, upgrade
 from .environments import ENVIRONMENTS, versions_beside
+from .releases import COMMITS
 from .tool import ROOT
 
-PARTS = ("beside", "upgrade", "release", "mixed", "tests")
+PARTS = ("beside", "upgrade", "release", "rolling", "behaviour", "mixed", "tests")
 BRIEF = ("tests/proto",)
 WHOLE = ("tests/proto", "tests/runtime", "tests/transport")
 
@@ -22,7 +23,6 @@ def hold_release(*, brief: bool) -> None:
     slow = (sys.executable, "-m", "pytest", "--quiet", "-m", "verify", "tests/release")
     if subprocess.run(slow, cwd=ROOT, check=False).returncode != 0:
         raise SystemExit("a program for an earlier release no longer works")
-    rolling.run(brief=brief)
     if not brief:
         first_release.run()
 
@@ -32,6 +32,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.compat", description=__doc__)
     parser.add_argument("--brief", action="store_true", help="fewer tests, and a shorter rolling upgrade")
     parser.add_argument("--only", choices=PARTS, nargs="+", default=PARTS, help="some parts of it")
+    group = parser.add_argument_group("for the parts rolling and behaviour")
+    group.add_argument("--releases", choices=COMMITS, nargs="+", default=list(COMMITS))
+    group.add_argument("--main", type=Path, default=ROOT, help="take the library from another tree")
+    group.add_argument("--tests", nargs="+", default=(), help="only these paths of a release")
+    group.add_argument("--workers", type=int, default=3, help="processes that share the tests")
     options = parser.parse_args()
     if "beside" in options.only:
         print("packages beside the library:", flush=True)
@@ -40,8 +45,18 @@ def main() -> None:
         asyncio.run(upgrade.run(upgrade.build_old()))
     if "release" in options.only:
         hold_release(brief=options.brief)
-    if not {"mixed", "tests"}.intersection(options.only):
-        return
+    if "rolling" in options.only:
+        rolling.run(options.main.absolute(), options.releases, brief=options.brief)
+    if "behaviour" in options.only:
+        behaviour.run(
+            options.main, options.releases, brief=options.brief, tests=options.tests, workers=options.workers
+        )
+    if {"mixed", "tests"}.intersection(options.only):
+        try_dependencies(options)
+
+
+def try_dependencies(options: argparse.Namespace) -> None:
+    """Run a mixed cluster and the tests with the oldest and the newest dependencies."""
     for environment in ENVIRONMENTS:
         environment.make()
         print(f"{environment.name}: {environment.versions()}", flush=True)

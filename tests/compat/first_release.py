@@ -1,11 +1,11 @@
-"""Real processes of 75c3bda and of this checkout, in a cluster whose view is larger than 64 KiB."""
+"""Real processes of 0.0.1 and of this checkout, in a cluster whose view is larger than 64 KiB."""
 
 import subprocess
 import sys
 
+from .releases import COMMITS
 from .upgrade import build_old
 
-RELEASE = "75c3bda"
 PROGRAM = """
 import contextlib, sys
 from rapid import JoinError, Settings, blocking
@@ -31,7 +31,7 @@ with contextlib.ExitStack() as stack:
 
 def run():
     """Raise SystemExit unless such a join fails with a remedy, in both directions, and the remedy works."""
-    old, new = build_old(RELEASE), sys.executable
+    old, new = build_old(COMMITS["0.0.1"]), sys.executable
     for cluster, joiner in ((old, new), (new, old)):
         for limit, expected in (("", ("0.0.1", "message_limit=4194304")), ("4194304", ("joined 7",))):
             with (

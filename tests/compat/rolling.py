@@ -1,65 +1,70 @@
-"""A rolling upgrade from the last release to this checkout, with real processes that do exclusive work."""
+"""Rolling upgrades from the releases to this checkout, with real processes that do exclusive work."""
 
 import random
 import shutil
 import sys
 import time
+from collections import Counter
 
-from tests.network import oracle
+from tests.network import oracle, worker
 from tests.network.workers import Workers
 
-from .tool import BUILD, ROOT, unpack
+from . import counting_oracle, counting_worker
+from .releases import COMMITS
+from .tool import BUILD, unpack
 
-RELEASE = "a681279"
 WITHIN = 90.0
 """Seconds to wait for each step."""
 
 
-def run(*, brief):
-    """Raise SystemExit unless the cluster and its work survive the upgrade, with and without state files."""
-    old = unpack(RELEASE)
-    for durable in (False, True):
-        folder = BUILD / f"rolling-{'with' if durable else 'without'}-state"
-        shutil.rmtree(folder, ignore_errors=True)
-        with Workers(folder) as workers:
-            Upgrade(workers, old, durable).run(3 if brief else 5, crashes=not brief)
+def run(main, versions, *, brief):
+    """Raise SystemExit unless the cluster and its work survive each upgrade to the tree ``main``."""
+    for version in filter(UPGRADES.get, versions):
+        old = unpack(COMMITS[version])
+        for durable in (True,) if brief else (False, True):
+            folder = BUILD / f"rolling-{version}-{'with' if durable else 'without'}-state"
+            shutil.rmtree(folder, ignore_errors=True)
+            with Workers(folder) as workers:
+                outcome = UPGRADES[version](workers, old, main, durable).run(brief=brief)
+            print(f"upgraded from {version} {'with' if durable else 'without'} state files: {outcome}")
 
 
 class Upgrade:
-    def __init__(self, workers, old, durable):
+    """Replaces the members one at a time. A subclass has their program, and judges their work."""
+
+    program = None
+
+    def __init__(self, workers, old, new, durable):
         self._workers = workers
-        self._old = old
+        self._sources = {"old": old, "new": new}
         self._durable = durable
         self._addresses = []
-        self._sources = {}
+        self._versions = {}
+        """Whether each process is ``old`` or ``new``."""
         # a restarted member needs its port again, and no other program uses the ports of this address
         self._ip = f"127.77.{random.randrange(256)}.1" if sys.platform == "linux" else "127.0.0.1"
 
-    def run(self, members, *, crashes):
-        workers = self._workers
+    def _begin(self, members):
         for host in range(members):
-            self._start(host, self._old)
+            self._start(host, "old")
         self._settle("the old cluster")
-        for host in range(members):
-            workers.terminate(host)
-            self._wait(f"the end of member {host}", lambda host=host: host not in workers.running)
-            self._start(host, ROOT)
-            self._settle(f"the upgrade of member {host}")
-            if crashes and host == members // 2:
-                for victim, source in ((0, ROOT), (members - 1, self._old)):
-                    workers.kill(victim)
-                    self._wait(f"the takeover from member {victim}", self._works_from_now())
-                    self._start(victim, source)
-                    self._settle(f"the return of member {victim}")
-        self._judge(members)
 
-    def _start(self, host, source):
-        workers, is_new = self._workers, host == len(self._addresses)
+    def _replace(self, host):
+        self._end(host)
+        self._start(host, "new")
+        self._settle(f"the replacement of member {host}")
+
+    def _end(self, host):
+        self._workers.terminate(host)
+        self._wait(f"the end of member {host}", lambda: host not in self._workers.running)
+
+    def _start(self, host, version):
+        workers, is_new, source = self._workers, host == len(self._addresses), self._sources[version]
         options = {"listen": f"{self._ip}:0" if is_new else self._addresses[host], "seeds": self._addresses}
         if self._durable:
             options["state"] = str(workers.folder / f"state-{host}.sqlite")
-        name = workers.start(host, options, source)
-        self._sources[name] = source
+        name = workers.start(host, options, source, program=self.program)
+        self._versions[name] = version
         self._wait(f"a view at {name}", lambda: (name, "view") in workers.log.newest)
         bound = workers.log.newest[name, "bound"]
         if bound["library"] != str(source):
@@ -72,13 +77,11 @@ class Upgrade:
         self._wait(f"one view and all work after {step}", lambda: self._workers.agree() and works())
 
     def _works_from_now(self):
-        # at_work looks one second back
-        earliest = time.monotonic() + 1
-        return lambda: time.monotonic() > earliest and self._workers.at_work()
+        """Return a function that tells whether all work has gone on since now."""
+        raise NotImplementedError
 
-    def _judge(self, members):
+    def _require_none(self, problems):
         entries = self._workers.log.entries()
-        problems = [str(overlap) for overlap in oracle.find_overlaps(entries)]
         if len(ids := oracle.cluster_ids(entries)) != 1:
             problems.append(f"the cluster ids were {ids}")
         problems += [
@@ -86,16 +89,8 @@ class Upgrade:
             for entry in entries
             if entry["kind"] == "exit" and entry["status"] > 0
         ]
-        terms = [term for terms in oracle.find_terms(entries).values() for term in terms]
-        old, new = ([t for t in terms if self._sources[t.process] == source] for source in (self._old, ROOT))
-        if not any(a.first < b.last and b.first < a.last for a in old for b in new):
-            problems.append("the two versions never worked at the same time")
         if problems:
-            self._fail("\n".join(problems))
-        print(
-            f"{members} members {'with' if self._durable else 'without'} state files were upgraded from "
-            f"{RELEASE}: one cluster id, {len(old)} old and {len(new)} new terms of work, no overlap"
-        )
+            self._fail("\n".join([f"{len(problems)} problems:", *problems[:20]]))
 
     def _wait(self, what, condition):
         if not self._workers.wait(WITHIN, condition):
@@ -103,3 +98,74 @@ class Upgrade:
 
     def _fail(self, problem):
         raise SystemExit(f"the rolling upgrade failed; see the logs in {self._workers.folder}\n{problem}")
+
+
+class ExclusiveUpgrade(Upgrade):
+    """Shards and a singleton never have two workers, also when members of both versions crash."""
+
+    program = worker.__file__
+
+    def run(self, *, brief):
+        members = 3 if brief else 5
+        self._begin(members)
+        for host in range(members):
+            self._replace(host)
+            if not brief and host == members // 2:
+                for victim, version in ((0, "new"), (members - 1, "old")):
+                    self._workers.kill(victim)
+                    self._wait(f"the takeover from member {victim}", self._works_from_now())
+                    self._start(victim, version)
+                    self._settle(f"the return of member {victim}")
+        entries = self._workers.log.entries()
+        problems = [str(overlap) for overlap in oracle.find_overlaps(entries)]
+        terms = [term for terms in oracle.find_terms(entries).values() for term in terms]
+        old, new = ([t for t in terms if self._versions[t.process] == version] for version in ("old", "new"))
+        if not any(a.first < b.last and b.first < a.last for a in old for b in new):
+            problems.append("the two versions never worked at the same time")
+        self._require_none(problems)
+        return f"one cluster id, {len(old)} old and {len(new)} new terms of work, no overlap"
+
+    def _works_from_now(self):
+        # at_work looks one second back
+        earliest = time.monotonic() + 1
+        return lambda: time.monotonic() > earliest and self._workers.at_work()
+
+
+class StatefulUpgrade(Upgrade):
+    """Shards keep their state and answer every call, and a schedule runs each tick once."""
+
+    program = counting_worker.__file__
+
+    def run(self, *, brief):
+        members = 3 if brief else 5
+        self._begin(members)
+        # the first member goes twice, so that a new one hands state to old ones, and again among new ones
+        for host in (0, *range(members), 0):
+            self._replace(host)
+        # the logs are read one after the other, so only the entries before this moment are complete
+        until = time.monotonic()
+        entries = [entry for entry in self._workers.log.entries() if entry["t"] < until]
+        self._require_none(
+            counting_oracle.find_problems(entries) + counting_oracle.find_untried(entries, self._versions)
+        )
+        counts = Counter(entry["kind"] for entry in entries)
+        return f"{counts['answered']} calls without a failure or lost state, {counts['tick']} ticks once each"
+
+    def _works_from_now(self):
+        began = time.monotonic()
+
+        def works():
+            recent = [entry for entry in self._workers.log.entries() if entry["t"] > began]
+            handled = [entry for entry in recent if entry["kind"] == "handled"]
+            owners = {entry["item"]: entry["process"] for entry in handled}
+            return (
+                len(owners) == len(counting_worker.SHARDS)
+                and len(set(owners.values())) == len(self._workers.running)
+                and any(entry["kind"] == "tick" for entry in recent)
+            )
+
+        return works
+
+
+UPGRADES = {"0.1.0": ExclusiveUpgrade, "0.2.0": StatefulUpgrade}
+"""The check for each release. 0.0.1 has no exclusive work; see ``first_release.py``."""

@@ -39,9 +39,9 @@ def uv(*arguments: str, given: str | None = None) -> subprocess.CompletedProcess
     )
 
 
-def unpack(commit: str) -> Path:
+def unpack(commit: str, folder: Path | None = None) -> Path:
     """Write the files of a commit into a folder of their own, and return it."""
-    source = BUILD / f"source-{commit}"
+    source = folder or BUILD / f"source-{commit}"
     shutil.rmtree(source, ignore_errors=True)
     source.mkdir(parents=True)
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)

@@ -1,0 +1,219 @@
+"""Reduces the tests of a release to those that use only its public interface.
+
+A top-level statement is private if it uses a name from a module outside the reference, an attribute with a
+leading underscore, or a private helper or fixture. Private statements are removed. A public class that a test
+imports from the module that defined it is imported from its public path instead.
+"""
+
+import ast
+import re
+from collections import Counter
+
+from tests.release.surface.python import DOCUMENTED, MODULES
+
+TOOLS = {
+    "rapid.log": "log",
+    "rapid.agent.address": "admin_endpoint",
+    "rapid.agent.fleet": "AgentProcess Fleet Overdue",
+    "rapid.agent.reports": "Report",
+    "rapid.cli.agreement": "disagreements",
+    "rapid.cli.remote": "AgentClient Refused",
+}
+"""Private names with which the tests only capture logs, or start ``rapid agent`` and read its output."""
+ALLOWED = {*DOCUMENTED, *(f"{module}:{name}" for module, names in TOOLS.items() for name in names.split())}
+DOTTED = re.compile(r"\brapid(?:\.[a-z_]+)+")
+OF_THE_LANGUAGE = re.compile(r"__\w+__|_replace|_asdict|_fields|_exit|_getframe")
+
+
+class Interface:
+    """The public names of the library in a release's tree."""
+
+    def __init__(self, tree):
+        self._modules = {module_name(tree, file): file for file in (tree / "rapid").rglob("*.py")}
+        self._public = {name for name in MODULES if name in self._modules}
+        # their path is public only together with one name
+        self._partly = {path.partition(":")[0] for path in ALLOWED}
+        self._homes = {
+            name: home
+            for home in ("rapid.discovery", "rapid.declarative", "rapid")
+            for name in self._exports(home)
+        }
+
+    def _exports(self, module):
+        body = ast.parse(self._modules[module].read_text()).body if module in self._modules else ()
+        lists = [
+            s.value for s in body if isinstance(s, ast.Assign) and ast.unparse(s.targets[0]) == "__all__"
+        ]
+        return ast.literal_eval(lists[0]) if lists else ()
+
+    def find_home(self, module, name):
+        """Return the public module from which a name can be imported; None if the name is private."""
+        if f"{module}.{name}" in self._modules and f"{module}.{name}" not in self._public:
+            return module if f"{module}.{name}" == "rapid.cli" else None
+        if f"{module}:{name}" in ALLOWED or (module in self._public and name[0] != "_"):
+            return module
+        # the simulator and the benchmarks have classes of their own with the same names
+        is_library = not module.startswith(("rapid.simulation", "rapid.bench", "rapid.proto.", "rapid.agent"))
+        return self._homes.get(name) if is_library else None
+
+    def is_private_path(self, dotted):
+        """Return whether a dotted path leads through a private module."""
+        parts = dotted.split(".")
+        prefixes = [".".join(parts[:end]) for end in range(2, len(parts) + 1)]
+        found = [prefix for prefix in prefixes if prefix in self._modules]
+        return bool(found) and found[-1] not in self._public | self._partly
+
+
+def module_name(tree, file):
+    return ".".join(file.relative_to(tree).with_suffix("").parts).removesuffix(".__init__")
+
+
+class Module:
+    """One file of the tests. ``private`` has the cause for each of its private names."""
+
+    def __init__(self, tree, file):
+        self.file = file
+        self.name = module_name(tree, file)
+        self.package = self.name if file.name == "__init__.py" else self.name.rpartition(".")[0]
+        self.body = [part for each in ast.parse(file.read_text()).body for part in _split_import(each)]
+        self.private = {}
+        self.removed = {}
+        self.imported = {
+            name.asname or name.name: f"{self.source_of(each)}.{name.name}"
+            for each in self.body
+            if isinstance(each, ast.ImportFrom)
+            for name in each.names
+        }
+
+    def source_of(self, node):
+        base = self.package.split(".")[: len(self.package.split(".")) - node.level + 1] if node.level else []
+        return ".".join([*base, *filter(None, [node.module])])
+
+
+def prune(tree):
+    """Rewrite the tests in a tree. Return the private name for which each test was removed, by test id."""
+    interface = Interface(tree)
+    modules = {each.name: each for each in (Module(tree, file) for file in (tree / "tests").rglob("*.py"))}
+    pending = [(module, each, _Uses(each)) for module in modules.values() for each in module.body]
+    while True:
+        kept = []
+        for module, statement, uses in pending:
+            if (cause := _find_cause(module, uses, interface, modules)) is None:
+                kept.append((module, statement, uses))
+            else:
+                module.removed[statement] = cause
+                module.private |= dict.fromkeys(_defined_by(statement), cause)
+        if len(kept) == len(pending):
+            break
+        pending = kept
+    removed = {}
+    for module in modules.values():
+        if module.file.name.startswith("test_"):
+            path = module.file.relative_to(tree)
+            removed |= {
+                f"{path}::{name}": why for name, why in module.private.items() if name.startswith("test_")
+            }
+        body = [each for each in module.body if each not in module.removed]
+        module.file.write_text(ast.unparse(ast.Module(body, [])) + "\n")
+    return removed
+
+
+def summarize(removed):
+    """Return the private names that have removed most tests, for a report."""
+    return ", ".join(f"{name} ({count})" for name, count in Counter(removed.values()).most_common(5))
+
+
+class _Uses:
+    """Everything that one statement refers to."""
+
+    def __init__(self, statement):
+        nodes = list(ast.walk(statement))
+        self.imports = [node for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)]
+        self.attributes = [node for node in nodes if isinstance(node, ast.Attribute)]
+        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+        self.texts = [
+            node.value
+            for node in nodes
+            if isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in docstrings
+        ]
+        self.names = {node.id for node in nodes if isinstance(node, ast.Name)}
+        self.fixtures = set()
+        if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef):
+            arguments = {node.arg for node in nodes if isinstance(node, ast.arg)}
+            stored = {n.id for n in nodes if isinstance(n, ast.Name) and isinstance(n.ctx, ast.Store)}
+            self.names -= arguments | stored
+            if statement.name.startswith("test_") or "fixture" in "".join(
+                map(ast.unparse, statement.decorator_list)
+            ):
+                self.fixtures = {each.arg for each in statement.args.args}
+        for node in nodes:
+            if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("usefixtures"):
+                self.fixtures |= {each.value for each in node.args if isinstance(each, ast.Constant)}
+
+
+def _find_cause(module, uses, interface, modules):
+    """Return the private name that a statement depends on, or None."""
+    for node in uses.imports:
+        if cause := _check_import(node, module, interface, modules):
+            return cause
+    for name in sorted((uses.names | uses.fixtures) & module.private.keys()):
+        return module.private[name]
+    for name, other in modules.items():
+        if name.endswith("conftest") and f"{module.package}.".startswith(f"{other.package}."):
+            for fixture in sorted(uses.fixtures & other.private.keys()):
+                return other.private[fixture]
+    for node in uses.attributes:
+        owner = node.value.id if isinstance(node.value, ast.Name) else None
+        if node.attr[0] == "_" and owner not in ("self", "cls") and not OF_THE_LANGUAGE.fullmatch(node.attr):
+            return f".{node.attr}"
+        if (
+            owner == "rapid"
+            and node.attr != "integrations"
+            and interface.is_private_path(f"rapid.{node.attr}")
+        ):
+            return f"rapid.{node.attr}"
+        if (helper := modules.get(module.imported.get(owner))) and node.attr in helper.private:
+            return helper.private[node.attr]
+    paths = (path for text in uses.texts for path in DOTTED.findall(text))
+    return next(filter(interface.is_private_path, paths), None)
+
+
+def _check_import(node, module, interface, modules):
+    """Return the private name that an import needs. Otherwise point the import at the public path."""
+    if isinstance(node, ast.Import):
+        return next((each.name for each in node.names if interface.is_private_path(each.name)), None)
+    source = module.source_of(node)
+    if source in modules:
+        return next(filter(None, (modules[source].private.get(each.name) for each in node.names)), None)
+    if source.partition(".")[0] != "rapid":
+        return None
+    homes = {each.name: interface.find_home(source, each.name) for each in node.names}
+    for name, home in homes.items():
+        if home is None:
+            return f"{source}.{name}"
+    if len(set(homes.values())) == 1:
+        node.module = homes.popitem()[1]
+    return None
+
+
+def _split_import(statement):
+    """Give each imported name a statement of its own, so that a private one takes no other with it."""
+    if isinstance(statement, ast.ImportFrom):
+        return [ast.ImportFrom(statement.module, [name], statement.level) for name in statement.names]
+    if isinstance(statement, ast.If) and ast.unparse(statement.test) == "TYPE_CHECKING":
+        return statement.orelse
+    return [statement]
+
+
+def _defined_by(statement):
+    if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+        return [statement.name]
+    if isinstance(statement, ast.If) and "__main__" in ast.unparse(statement.test):
+        return []
+    names = []
+    for node in ast.walk(statement):
+        if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
+            names.append(node.id)
+        elif isinstance(node, ast.alias) and (node.asname or "." not in node.name):
+            names.append(node.asname or node.name)
+    return names

@@ -1,0 +1,10 @@
+"""The releases, read from the table of the manual."""
+
+import re
+
+from .tool import ROOT
+
+COMMITS = dict(
+    re.findall(r"^\| (\d+\.\d+\.\d+) \| `([0-9a-f]{7,})` \|", (ROOT / "docs/limits.md").read_text(), re.M)
+)
+"""The commit of each version, oldest first."""
