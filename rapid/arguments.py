@@ -29,9 +29,16 @@ def require_bool(field: str, value: object) -> None:
 
 
 def require_flag(field: str, value: object) -> None:
-    """Refuse text where a truth value is meant. Other values, such as 0, 1 and None, are unambiguous."""
-    if isinstance(value, str | bytes):
+    """Refuse a value that would be misread where a truth value is meant."""
+    if is_misread_as_flag(value):
         require_bool(field, value)
+
+
+def is_misread_as_flag(value: object) -> bool:
+    """Return whether a value is text that does not mean yes. Python takes "no" for true, and "" for false."""
+    if isinstance(value, str):
+        return value.strip().lower() not in ("1", "true", "yes", "on")
+    return isinstance(value, bytes)
 
 
 def require_timeout(value: object) -> None:

@@ -111,6 +111,15 @@ def test_a_running_member_refuses_arguments_that_are_not_valid() -> None:
             refuses(call, rapid.SettingsError, message)
 
 
+@pytest.mark.parametrize("text", ["true", "1", "Yes"])
+async def test_text_that_means_yes_is_true_as_in_the_first_releases(text: Any) -> None:
+    async with rapid.Cluster("127.0.0.1:0", rejoin=text, merge=text) as cluster:
+        assert cluster.status.is_ready
+    # the flags have passed when the files are read
+    with pytest.raises(rapid.TLSError, match="ca: "):
+        rapid.TLS(ca="a", certificate="b", key="c", mutual=text, verify_address=text)
+
+
 @pytest.mark.parametrize("text", ["false", ""])
 def test_text_is_no_truth_value(text: str) -> None:
     given: Any = text

@@ -116,9 +116,9 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
     add(
         "--peers",
         type=_peers,
-        default=[named("rapid-embedded")],
+        default=[named("rapid")],
         metavar="NAME,...",
-        help=f"all, or some of {', '.join(peer.name for peer in PEERS)} (rapid-embedded)",
+        help=f"all, or some of {', '.join(peer.name for peer in PEERS)} (rapid)",
     )
     add(
         "--simulated",

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
+from rapid.arguments import is_misread_as_flag
 from rapid.errors import WITHOUT_SSL, TLSError
 
 Name = str | IPv4Address | IPv6Address
@@ -49,7 +50,7 @@ class TLS:
             if not isinstance(value, str | os.PathLike) or not os.fspath(value):
                 raise TLSError(field, f"{value!r} is not the path of a file")
         for field in ("mutual", "verify_address"):
-            if isinstance(value := getattr(self, field), str | bytes):
+            if is_misread_as_flag(value := getattr(self, field)):
                 raise TLSError(field, f"{value!r}; take True or False")
         if self.verify_address and not self.mutual:
             raise TLSError("verify_address", "needs mutual=True: without it peers show no certificate")

@@ -12,7 +12,7 @@ from rapid.bench.origin import Origin
 from rapid.bench.runs import Run, load
 from rapid.bench.store import MISSING, OK, Plan, Process, Store
 
-RUN = [sys.executable, "-m", "rapid", "bench", "run"]
+RUN = [sys.executable, "-m", "rapid", "bench", "run", "--peers", "rapid-embedded"]
 ORIGIN = Origin(
     begun=1000.0,
     command="rapid bench run",
