@@ -41,7 +41,7 @@ from rapid.runtime.state_file import StateFile
 from rapid.settings import Settings
 
 RELEASED_LAYOUT = find_spec("rapid.views") is None
-"""Whether this is release a681279, which has other private modules."""
+"""Whether this is release 0.1.0, which has other private modules."""
 if RELEASED_LAYOUT and not TYPE_CHECKING:
     from rapid.changes import ChangeTranslator
     from rapid.runtime.lifecycle import Lifecycle

@@ -7,7 +7,6 @@ imports from the module that defined it is imported from its public path instead
 
 import ast
 import re
-from collections import Counter
 
 from tests.release.surface.python import DOCUMENTED, MODULES
 
@@ -116,11 +115,6 @@ def prune(tree):
         body = [each for each in module.body if each not in module.removed]
         module.file.write_text(ast.unparse(ast.Module(body, [])) + "\n")
     return removed
-
-
-def summarize(removed):
-    """Return the private names that have removed most tests, for a report."""
-    return ", ".join(f"{name} ({count})" for name, count in Counter(removed.values()).most_common(5))
 
 
 class _Uses:
