@@ -189,7 +189,7 @@ class Network:
             self._switch.close()
 
     def _host(self, member: Located) -> Any:
-        endpoint = as_endpoint(member.endpoint if isinstance(member, HasEndpoint) else member)
+        endpoint = as_endpoint(member if isinstance(member, str) else getattr(member, "endpoint", member))
         if (host := self._switch.hosts.get(endpoint.host)) is None:
             raise SettingsError("member", f"{endpoint} is not on this network; use add() or address()")
         return host

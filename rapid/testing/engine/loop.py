@@ -57,7 +57,10 @@ class Loop(asyncio.AbstractEventLoop):
         return (process if process.is_virtual else self.scheduler.running).machine.loop_time()
 
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> Any:
-        handle = self._create_handle(callback, args, context)
+        named: Any = None if context is None else context.get(current)
+        if context is None or named is None or self._process not in (None, named):
+            context, named = self._assign(context)  # the step of a task, the usual case, needs no call
+        handle = Handle(callback, args, context, self, named)
         self.scheduler.ready.append(handle)
         return handle
 
