@@ -1,4 +1,4 @@
-"""Seeds from a list, DNS, a file or a program, for ``Cluster(seeds=...)``.
+"""Seeds from a list, DNS, a file, a directory or a program, for ``Cluster(seeds=...)``.
 
 Each function here returns a provider: an async function that returns the seeds. The member calls it at the
 start, at every further attempt to join, and now and then afterwards. Names are resolved each time, and every
@@ -24,7 +24,7 @@ from rapid.durations import Duration, to_seconds
 from rapid.errors import EndpointError, SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.parsing import decode, parse_address_lines
-from rapid.runtime.seeds import SeedProvider, TimedProvider, as_seeds, static
+from rapid.runtime.seeds import Directory, SeedProvider, TimedProvider, as_seeds, static
 from rapid.transport.daemon_thread import on_daemon_thread
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from dns.name import Name
     from dns.resolver import Answer
 
-__all__ = ["SeedProvider", "command", "dns", "file", "srv", "static"]
+__all__ = ["SeedProvider", "command", "directory", "dns", "file", "srv", "static"]
 
 _SIZE_LIMIT = 1 << 20
 
@@ -155,6 +155,27 @@ def command(
         return sorted(_parse_seeds(f"the output of {words[0]}", output, port))
 
     return TimedProvider(provide)
+
+
+def directory(path: str | os.PathLike[str]) -> SeedProvider:
+    """Let the processes of one host find each other through a directory, on any free ports.
+
+    Each member registers itself with a file, which it locks while it runs. The seeds are the living voters
+    of the same ``cluster_name``, the oldest first. A free lock also proves that a member has ended: when most
+    voters are killed, the others form a new cluster by themselves.
+
+    Pass the result to ``Cluster(seeds=...)`` as it is. Called from another provider it only reads.
+
+    Args:
+        path: The directory, on a local disk. It is created if necessary, for this user alone. Whoever may
+            write there can add seeds.
+
+    Raises:
+        SettingsError: The path is empty.
+    """
+    if not isinstance(path, str | os.PathLike) or not os.fspath(path):
+        raise SettingsError("seeds", f"{path!r} is not a path; give the directory that the members share")
+    return Directory(Path(path).absolute())
 
 
 def file(path: str | os.PathLike[str]) -> SeedProvider:

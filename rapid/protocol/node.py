@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Mapping, Sequence
 from math import inf
 from random import Random
 
@@ -186,6 +186,20 @@ class Node:
         elif state.attempt is not None:
             last_members = state.last_members if isinstance(state, Rejoining) else ()
             state.attempt.discovered(rejoin_targets(context, last_members))
+
+    def ended(self, node_ids: Container[NodeId], now: float) -> None:
+        """Take the proof that these processes have ended, and that none goes on under their node ids.
+
+        When the other voters can never agree again, the first seed founds a new cluster. The proof counts for
+        the present configuration or attempt to join, so repeat it with each :meth:`discovered`.
+        """
+        self._advance(now)
+        state = self._parts.state
+        if isinstance(state, Membership):
+            state.epoch._quorum_check.ended(node_ids)
+        elif state.attempt is not None and state.attempt.former is not None:
+            state.attempt.former.record_ended(node_ids)
+        settle(self._parts, now)
 
     def leave(self, now: float) -> None:
         """Ask the cluster to agree on the removal of this member; :class:`Left` has the outcome.

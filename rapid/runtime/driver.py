@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -30,10 +30,11 @@ from rapid.runtime.advertise import AUTO, detect_address
 from rapid.runtime.clock import clock
 from rapid.runtime.environment import Environment, environment
 from rapid.runtime.options import Options
-from rapid.runtime.seeds import Discovery, lookup_timeout
+from rapid.runtime.seeds import Directory, Discovery, lookup_timeout
 from rapid.transport.transport import Transport
 
 if TYPE_CHECKING:
+    from rapid.runtime.directory import Registration
     from rapid.runtime.health_checks import HealthChecks
     from rapid.runtime.state_file import StateFile
 
@@ -55,12 +56,17 @@ class Core(Protocol):
     @property
     def node_id(self) -> NodeId: ...
     @property
+    def joining_id(self) -> NodeId | None: ...
+    @property
+    def member(self) -> Member: ...
+    @property
     def stats(self) -> Counter[str]: ...
 
     def start(self, now: float) -> None: ...
     def join(self, seeds: Sequence[Endpoint], now: float) -> None: ...
     def restore(self, state: DurableState, now: float) -> None: ...
     def discovered(self, seeds: Sequence[Endpoint], now: float) -> None: ...
+    def ended(self, node_ids: Container[NodeId], now: float) -> None: ...
     def force_new_cluster(self, now: float) -> None: ...
     def update(
         self, now: float, *, metadata: Mapping[str, str] | None = None, votes: bool | None = None
@@ -102,15 +108,21 @@ class Driver:
         self._make = make
         self._options = options
         self._counts: Counter[str] = Counter()
+        self._registration: Registration | None = None
+        self._has_begun = False
+        """Whether :meth:`join` was called. Until then this process is no seed: it would found no cluster."""
+        seeds = options.seeds
+        if isinstance(seeds, Directory):
+            seeds = self._registration = seeds.open(options.cluster_name)
         self._discovery = (
             Discovery(
-                options.seeds,
+                seeds,
                 lookup_timeout(options.settings),
                 self._counts,
                 # a certificate contains the name that was dialled, and not the addresses behind it
                 as_written=options.tls is not None and options.tls.server_name is None,
             )
-            if options.seeds is not None
+            if seeds is not None
             else None
         )
         self._discovering: asyncio.Task[None] | None = None
@@ -156,6 +168,7 @@ class Driver:
 
         A process that has the state of a member goes on as that member instead.
         """
+        self.call(self._begin)
         if self.restored is not None:
             self.call(self._restore)
         elif self._discovery is None:
@@ -256,6 +269,8 @@ class Driver:
         if self._finished.done():
             return
         try:
+            if self._registration is not None:
+                self._registration.close()
             if self._state_file is not None:
                 self._state_file.close()
         finally:  # whoever waits for the end hears of it in any case
@@ -275,7 +290,8 @@ class Driver:
         try:
             me = await transport.bind(listen)
             if advertise == AUTO:
-                me = await detect_address(me, options.seeds, options.settings, self._stopping)
+                seeds = options.seeds if self._registration is None else None  # those are on this host
+                me = await detect_address(me, seeds, options.settings, self._stopping)
             elif advertise is not None:
                 me = Endpoint(advertise.host, advertise.port or me.port)
             self._known_as = me
@@ -285,6 +301,8 @@ class Driver:
                 self._state_file = StateFile(options.state, options.cluster_name)
                 self.restored = self._state_file.load(me, options.settings.k, options.cluster_id)
             self._core = self._make(me, random.Random(self.environment.random.getrandbits(128)))
+            if self._registration is not None:
+                self._registration.register(me)
             await transport.serve(me)
             self._bound.set_result(me)
             await self._stopping.wait()
@@ -299,6 +317,23 @@ class Driver:
             if self._checks is not None:
                 await self._checks.close()
             await transport.close()
+
+    def _begin(self) -> None:
+        self._has_begun = True
+        if self._core is not None:
+            self._register(self._core)
+
+    def _register(self, core: Core) -> None:
+        """Bring this member's entry in the directory up to date."""
+        if self._registration is not None and self._has_begun:
+            # with a state file, another process may go on under the same node id
+            node_ids = () if self._options.durable else tuple(filter(None, (core.node_id, core.joining_id)))
+            self._registration.update(node_ids, is_seed=core.member.votes)
+
+    def _check_directory(self) -> None:
+        """Look for members that have ended, without waiting for the node's next look-up."""
+        if self._registration is not None:
+            self._look_up(lambda core, seeds, now: core.discovered(seeds, now))
 
     def _restore(self) -> None:
         """Go on at once, because the seeds may be looked up in vain."""
@@ -340,6 +375,8 @@ class Driver:
 
     def _send_failed(self, endpoint: Endpoint, refused: bool) -> None:
         self._turn(lambda core, now: core.send_failed(endpoint, now, refused=refused))
+        if refused:
+            self._check_directory()
 
     def _health_checked(self, member: Member, sequence: int, passed: bool) -> None:
         self._turn(
@@ -357,6 +394,8 @@ class Driver:
         self._seeds = seeds = await self._discovery.addresses(self._known_as)
         log.debug("seeds looked up", local=str(self._known_as), seeds=[str(seed) for seed in seeds])
         self._turn(lambda core, now: then(core, seeds, now))
+        if self._registration is not None and (ended := self._registration.ended):
+            self._turn(lambda core, now: core.ended(ended, now))
 
     def _turn(self, step: Callable[[Core, float], None]) -> None:
         """Pass one input to the node, then carry out all its outputs."""
@@ -365,6 +404,7 @@ class Driver:
             return
         try:
             step(core, clock())
+            self._register(core)
             for output in core.drain():
                 self._do(output)
             self._arm(core.deadline())
@@ -392,6 +432,7 @@ class Driver:
             case Notify(event):
                 if isinstance(event, Installed):
                     self._transport.release_seeds()
+                    self._check_directory()
                     if self._checks is not None:
                         self._checks.forget_removed(event.configuration)
                 self._happened(event)

@@ -7,6 +7,7 @@ import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from ipaddress import ip_address
+from typing import TYPE_CHECKING
 
 from rapid.errors import EndpointError
 from rapid.log import log
@@ -17,6 +18,11 @@ from rapid.runtime.contained import is_own_end
 from rapid.settings import Settings
 from rapid.transport import resolver
 from rapid.transport.resolver import explained, is_address
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from rapid.runtime.directory import Registration
 
 SeedProvider = Callable[[], Awaitable[Iterable[str | Endpoint]]]
 """Returns the current seeds, as ``host:port`` or endpoints. It is called at every attempt to join, and
@@ -35,6 +41,26 @@ class TimedProvider:
 
     async def __call__(self) -> Iterable[str | Endpoint]:
         return await self.provide()
+
+
+@dataclass(frozen=True)
+class Directory:
+    """A provider in which each member registers itself; see :func:`rapid.discovery.directory`."""
+
+    path: Path
+
+    def open(self, cluster_name: str | None) -> Registration:
+        """Return the provider for one member of this cluster, or with None for a reader of all."""
+        from rapid.runtime.directory import Registration
+
+        return Registration(self.path, cluster_name)
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        reader = self.open(None)
+        try:
+            return await reader()
+        finally:
+            reader.close()
 
 
 def lookup_timeout(settings: Settings) -> float:
