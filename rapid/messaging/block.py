@@ -276,8 +276,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             raise StateError(f"{self!r} can be used only within its block")
 
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        # not through the loop's factory: an eager task would run before its creator has noted it
-        task = asyncio.Task(coroutine, loop=self._loop, context=self._context.copy())
+        task = self._loop.create_task(coroutine, context=self._context.copy())
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
         return task

@@ -156,7 +156,6 @@ class Exchange:
     async def flush(self, seconds: float) -> bool:
         """Wait until each listener has confirmed the messages so far, and return whether they have."""
         end = self._backlog.end
-        self._send_all()
         return await self._until(lambda: self._confirmed() >= end, seconds)
 
     async def finish(self, patience: float) -> None:
@@ -201,7 +200,7 @@ class Exchange:
         self.wake()
 
     def _start(self, peer: Peer) -> None:
-        if peer.task is None and not self._stopped and self._needs_batch(peer):
+        if (peer.task is None or peer.task.done()) and not self._stopped and self._needs_batch(peer):
             peer.task = self._spawn(self._send(peer))
 
     def _needs_batch(self, peer: Peer) -> bool:
@@ -211,17 +210,14 @@ class Exchange:
 
     async def _send(self, peer: Peer) -> None:
         pause = FIRST_PAUSE
-        try:
-            while self._needs_batch(peer) and not self._client.closed:
-                if await self._send_batch(peer):
-                    pause = FIRST_PAUSE
-                    self.wake()
-                else:
-                    peer.due = True
-                    await asyncio.sleep(pause)
-                    pause = min(2 * pause, LONGEST_PAUSE)
-        finally:
-            peer.task = None
+        while self._needs_batch(peer) and not self._client.closed:
+            if await self._send_batch(peer):
+                pause = FIRST_PAUSE
+                self.wake()
+            else:
+                peer.due = True
+                await asyncio.sleep(pause)
+                pause = min(2 * pause, LONGEST_PAUSE)
 
     async def _send_batch(self, peer: Peer) -> bool:
         """Send the next batch, and return whether an answer came."""

@@ -36,6 +36,10 @@ class Stream:
         self.size = 0
         self.task: asyncio.Task[None] | None = None
 
+    @property
+    def is_idle(self) -> bool:
+        return self.task is None or self.task.done()
+
 
 class Inbox:
     """Delivers each sender's messages and gaps in order, on a task for each sender.
@@ -65,7 +69,7 @@ class Inbox:
     @property
     def tasks(self) -> list[asyncio.Task[None]]:
         """The deliveries that are under way."""
-        return [stream.task for stream in (*self._streams.values(), self._notices) if stream.task is not None]
+        return [one.task for one in (*self._streams.values(), self._notices) if one.task and not one.is_idle]
 
     def accept(self, sender: Member, batch: Batch, now: float) -> None:
         """Queue the messages of a batch that are new."""
@@ -109,7 +113,7 @@ class Inbox:
             if now > stream.deadline:
                 stream.deadline = inf
                 self._add_gap(stream, "it is silent")
-        former = [key for key, one in self._streams.items() if one.deadline == inf and one.task is None]
+        former = [key for key, one in self._streams.items() if one.deadline == inf and one.is_idle]
         for key in former[:-STREAMS_REMEMBERED]:
             del self._streams[key]
 
@@ -138,22 +142,19 @@ class Inbox:
             self._start(stream)
 
     def _start(self, stream: Stream) -> None:
-        if stream.task is None:
+        if stream.is_idle:
             stream.task = self._spawn(self._drain(stream))
 
     async def _drain(self, stream: Stream) -> None:
         delivered = 0
-        try:
-            while stream.queue:
-                item = stream.queue.popleft()
-                if isinstance(item, str):
-                    await self._report(stream.sender, item)
-                    continue
-                stream.size -= len(item) + OVERHEAD
-                self._size -= len(item) + OVERHEAD
-                await self._deliver(stream.sender, item)
-                delivered += 1
-                if delivered % DELIVERIES_PER_TURN == 0:
-                    await asyncio.sleep(0)
-        finally:
-            stream.task = None
+        while stream.queue:
+            item = stream.queue.popleft()
+            if isinstance(item, str):
+                await self._report(stream.sender, item)
+                continue
+            stream.size -= len(item) + OVERHEAD
+            self._size -= len(item) + OVERHEAD
+            await self._deliver(stream.sender, item)
+            delivered += 1
+            if delivered % DELIVERIES_PER_TURN == 0:
+                await asyncio.sleep(0)

@@ -1,21 +1,16 @@
 """The promises of rapid.messages."""
 
-import threading
+import asyncio
 
 import pytest
 
 import rapid
 from rapid.messaging.batch import Batch
-from rapid.testing import Network
+from rapid.testing import virtual
 from tests.messaging.listeners import MISSED, Listener, listening, numbers
 
 
-@pytest.fixture
-async def network():
-    async with Network() as network:
-        yield network
-
-
+@virtual
 async def test_each_listener_gets_all_that_is_published_once_its_block_is_entered(network):
     members = await network.start(4)
     version = members[0].view.version
@@ -28,6 +23,7 @@ async def test_each_listener_gets_all_that_is_published_once_its_block_is_entere
     assert members[0].view.version == version
 
 
+@virtual
 async def test_a_late_listener_has_missed_nothing(network):
     a, b = await network.start(2)
     async with Listener(a) as early:
@@ -42,6 +38,7 @@ async def test_a_late_listener_has_missed_nothing(network):
     assert MISSED not in early.events
 
 
+@virtual
 async def test_calls_name_their_sender_and_report_errors(network):
     a, b, outside = await network.start(3)
     async with listening([a, b]) as (first, _):
@@ -58,6 +55,7 @@ async def test_calls_name_their_sender_and_report_errors(network):
         assert isinstance(asked[outside.me], rapid.NotExecuted)
 
 
+@virtual
 async def test_a_silent_member_delays_nobody_and_gets_its_messages_late(network):
     async with listening(await network.start(3)) as (a, b, silent):
         network.partition(silent.cluster)
@@ -74,6 +72,7 @@ async def test_a_silent_member_delays_nobody_and_gets_its_messages_late(network)
         assert [one for one in silent.events if one != b"?"] == numbers(100)
 
 
+@virtual
 async def test_an_overflow_at_the_sender_is_announced_before_the_next_message(network):
     async with listening(await network.start(2), queue_limit=10_000) as (a, b):
         for payload in numbers(100, size=1000):
@@ -82,6 +81,7 @@ async def test_an_overflow_at_the_sender_is_announced_before_the_next_message(ne
         assert b.events == a.events == [MISSED, *numbers(8, 92, 1000)]
 
 
+@virtual
 async def test_a_slow_handler_loses_messages_alone_and_is_told(network):
     async with listening(await network.start(3), queue_limit=10_000) as (a, b, slow):
         slow.gate.clear()
@@ -96,9 +96,11 @@ async def test_a_slow_handler_loses_messages_alone_and_is_told(network):
         assert len(rest) < 10
 
 
+@virtual
 async def test_a_crash_is_announced_and_an_orderly_leave_is_not(network):
-    a, b, c, d = await network.start(4)
-    async with Listener(a) as stays, Listener(c):
+    a, b, c, _ = await network.start(4)
+    async with Listener(a) as stays:
+        await network.spawn(c, Listener(c).__aenter__())
         async with rapid.messages(b, "topic") as script:
             assert b.me not in stays.peers.members
             script.publish(b"last words")
@@ -109,9 +111,9 @@ async def test_a_crash_is_announced_and_an_orderly_leave_is_not(network):
         assert stays.events == [b"last words", b"mark"]
         await network.crash(c)
         await network.until(lambda: MISSED in stays.events)
-    assert d.me is not None
 
 
+@virtual
 async def test_messages_need_no_quorum(network):
     a, b, *others = await network.start(4)
     await network.crash(*others)
@@ -122,6 +124,7 @@ async def test_messages_need_no_quorum(network):
         assert await second.peers.call(a.me, b"")
 
 
+@virtual
 async def test_an_evicted_member_is_told_and_goes_on_without_duplicates(network):
     async with listening(await network.start(3)) as (a, _, c):
         network.partition(c.cluster)
@@ -137,15 +140,36 @@ async def test_an_evicted_member_is_told_and_goes_on_without_duplicates(network)
         assert a.events.count(b"from outside") == 1
 
 
+@virtual
+async def test_a_sender_that_falls_silent_is_announced_although_it_stays_a_member(network):
+    async with listening((await network.start(5))[:2]) as (a, b):
+        await asyncio.sleep(60)
+        assert b.events == []
+        network.cut(a.cluster, b.cluster)
+        await network.until(lambda: b.events == [MISSED], timeout=13)
+        assert b.cluster.view.size == 5
+
+
+@virtual
+async def test_a_block_that_never_reached_a_listener_tells_it_later(network):
+    a, b, *_ = await network.start(5)
+    async with Listener(b) as listener:
+        network.cut(a, b)
+        async with rapid.messages(a, "topic") as peers:
+            peers.publish(b"lost")
+        network.heal()
+        await network.until(lambda: listener.events == [MISSED])
+
+
+@virtual
 async def test_a_failing_handler_is_counted_and_gets_the_next_message(network):
     async with listening(await network.start(1)) as (a,):
         a.peers.publish(b"raise")
-        thread = threading.Thread(target=a.peers.publish, args=(bytearray(b"next"),))
-        thread.start()
+        a.peers.publish(bytearray(b"next"))
         await network.until(lambda: a.events == [b"next"])
-        thread.join()
 
 
+@virtual
 async def test_misuse_is_refused(network):
     (a,) = await network.start(1)
     for arguments in [(a, b"name"), (a, "x" * 256), (a, "name", 5), (None, "name")]:
