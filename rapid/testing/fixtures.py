@@ -42,7 +42,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, object]:
     """Tell a test in virtual time its seed, and say how to repeat it when it fails."""
-    seed: Any = pyfuncitem.funcargs.get("_rapid_seed")
+    seed: Any = pyfuncitem.callspec.params.get("_rapid_seed") if hasattr(pyfuncitem, "callspec") else None
     token = chosen_seed.set(seed)
     try:
         return (yield)

@@ -82,7 +82,7 @@ class VirtualNetwork(Network):
         self._arguments: dict[Host, dict[str, Any]] = {}
         self._files = ExitStack()
         self._folder: Path | None = None
-        self._has_run = False
+        self._has_run = self._is_killing = False
 
     def __enter__(self) -> NoReturn:
         raise StateError("a virtual network has its own event loop: call network.run(main)")
@@ -100,6 +100,7 @@ class VirtualNetwork(Network):
             LeftSimulation: Some code used a thread, a socket, a process or a signal.
             WaitTimeout: ``main`` has not returned within ``time_limit``, or waits for what cannot happen.
         """
+        __tracebackhide__ = True
         require_callable("main", main, "an async function that takes the network")
         if self._has_run:
             raise StateError("a virtual network runs once; create a new one")
@@ -195,8 +196,10 @@ class VirtualNetwork(Network):
             silent: Whether the hosts lose power. Otherwise their connections break and their ports refuse.
         """
         for host in self._announce("power off" if silent else "crash", members):
+            self._is_killing = True
             with self._test.entered():  # tasks of the test that wait for the member must hear of its end
                 host.crash(silent=silent)
+            self._is_killing = False
         await asyncio.sleep(0)  # a process that kills itself ends here
 
     def suspend(self, *members: Located, sleep: bool = False) -> None:
@@ -350,9 +353,9 @@ class VirtualNetwork(Network):
         return self._timeline.digest()
 
     def _record(self, level: int, event: str, fields: dict[str, Any]) -> bool:
-        """Add an event of this run to the timeline. Return False for those of its clearing away."""
+        """Add an event of this run to the timeline. Return False for those of a killed process."""
         if environment().is_virtual:
-            if self._scheduler.has_ended:
+            if self._scheduler.has_ended or self._is_killing:
                 return False
             if level >= logging.INFO:
                 self._timeline.add(Entry(self.now, self._caller().machine.name, event, fields, level))

@@ -38,7 +38,10 @@ def _create_lazy_task(loop: asyncio.AbstractEventLoop, coro: Any, **options: Any
     return Task(coro, loop=loop, **options)
 
 
-class Loop(asyncio.AbstractEventLoop):
+_AbstractLoop: Any = asyncio.AbstractEventLoop
+
+
+class Loop(_AbstractLoop):  # type: ignore[misc]  # the methods that refuse are added below
     """The library's loop of one process; without a process, the application's loop of all of them.
 
     All processes share the application's loop, so that a test can share events and await their tasks. There

@@ -39,6 +39,7 @@ def run_to_end(
     record: Record,
 ) -> Result:
     """Run ``main()`` in the process ``test``, as ``asyncio.run()`` would, and then kill all processes."""
+    __tracebackhide__ = True
     if asyncio._get_running_loop() is not None:
         raise StateError("a virtual network has its own event loop: run it from a plain function")
     scheduler = test.scheduler
@@ -79,6 +80,7 @@ def _end_after(main: Task, test: Process) -> None:
 
 
 async def _await(main: Callable[[], Awaitable[Result]]) -> Result:
+    __tracebackhide__ = True
     if not inspect.isawaitable(running := main()):
         raise SettingsError("main", f"it returned {running!r}; give an async function")
     return await running
