@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, NoReturn, Self
 
 from rapid import deprecated
 from rapid.arguments import require_bool, require_callable, require_number, require_timeout, require_whole
+from rapid.durations import Duration, to_seconds
 from rapid.errors import (
     BindError,
     EndpointError,
@@ -59,6 +60,7 @@ if TYPE_CHECKING:
     from rapid.runtime.seeds import SeedProvider
     from rapid.transport.tls import TLS
     from rapid.views.work_status import WorkStatus
+    from rapid.work.schedule_status import ScheduleStatus
 
 JOIN_REPORT_TIMEOUT = 5.0
 """Seconds to wait for the node's report that joining has failed, in addition to its own timeout."""
@@ -687,6 +689,48 @@ class Cluster:
         from rapid.runtime.survey import survey
 
         return await survey(run.calls, members, timeout)
+
+    async def schedules(self, timeout: Duration = 2.0) -> tuple[ScheduleStatus, ...]:  # noqa: ASYNC109 - as above
+        """Return the status of each schedule that has a record in the cluster, by name.
+
+        Args:
+            timeout: How long to wait for the members to say which jobs run.
+
+        Raises:
+            StateError: :meth:`start` has not returned.
+        """
+        from rapid.work.schedule_admin import list_schedules
+
+        return await list_schedules(self, to_seconds("timeout", timeout))
+
+    async def reset_schedule(self, name: str) -> None:
+        """Make a schedule forget its past ticks, its rule and its job, and continue with its next tick.
+
+        Ticks that a wrong clock has started in the future run again. Waits while the cluster has no quorum.
+
+        Raises:
+            SettingsError: The cluster has no schedule of this name.
+            StateError: The member is closed, or :meth:`start` has not returned.
+        """
+        from rapid.work.schedule_admin import reset_schedule
+
+        await reset_schedule(self, name)
+
+    async def delete_schedule(self, name: str) -> None:
+        """Delete the record of a schedule, which frees its name. A member that runs it creates a new one.
+
+        Raises:
+            SettingsError: The cluster has no schedule of this name.
+            StateError: As :meth:`reset_schedule`, or the cluster has a member of 0.2.0.
+        """
+        from rapid.work.schedule_admin import delete_schedule
+
+        await delete_schedule(self, name)
+
+    @property
+    def _configuration(self) -> Configuration | None:
+        node = self._require_bound()._node
+        return None if node is None else node.configuration
 
     def _call_node(self, action: Callable[[Node, float], None]) -> None:
         self._require_bound().call_node(action)

@@ -7,7 +7,8 @@ import json
 import secrets
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
-from dataclasses import replace
+from dataclasses import fields, replace
+from datetime import datetime
 from typing import Any, Protocol
 
 from starlette.applications import Starlette
@@ -40,6 +41,7 @@ from rapid.overlay.member import Endpoint, NodeId
 from rapid.views.status import MemberStatus
 from rapid.views.view import View, ViewChange
 from rapid.views.work_status import WorkStatus
+from rapid.work.schedule_status import ScheduleStatus
 
 HEARTBEAT = 15.0
 """Seconds without an event after which a stream sends a comment as a heartbeat."""
@@ -65,6 +67,8 @@ class AgentControl(Protocol):
 
     async def update(self, metadata: Mapping[str, str | None], votes: bool | None) -> View: ...
     async def survey_work(self) -> Mapping[Endpoint, tuple[WorkStatus, ...] | None]: ...
+    async def schedules(self) -> tuple[ScheduleStatus, ...]: ...
+    async def change_schedule(self, name: str, *, delete: bool) -> None: ...
     async def leave(self) -> None: ...
     async def force_new_cluster(self) -> View: ...
 
@@ -104,6 +108,7 @@ class Admin:
                 Route("/view", self.view),
                 Route("/views", self.views),
                 Route("/work", self.work),
+                Route("/schedules", self.schedules),
                 Route("/alerts", self.alerts),
                 Route("/why", self.why),
                 Route("/events", self.events),
@@ -113,6 +118,8 @@ class Admin:
                 Route("/livez", self.live),
                 Route("/readyz", self.ready),
                 Route("/update", self.update, methods=["POST"]),
+                Route("/schedules/reset", self.change_schedule, methods=["POST"]),
+                Route("/schedules/delete", self.change_schedule, methods=["POST"]),
                 Route("/leave", self.leave, methods=["POST"]),
                 Route("/force-new-cluster", self.force_new_cluster, methods=["POST"]),
             ],
@@ -154,6 +161,12 @@ class Admin:
         view = self._record.view
         try:
             return JSONResponse({"work": {} if view is None else await self._work.read(view)})
+        except StateError as problem:
+            return _error_response(503, str(problem))
+
+    async def schedules(self, request: Request) -> Response:
+        try:
+            return JSONResponse({"schedules": list(map(_describe_schedule, await self._member.schedules()))})
         except StateError as problem:
             return _error_response(503, str(problem))
 
@@ -235,6 +248,26 @@ class Admin:
         except WaitTimeout as timeout:
             return _error_response(504, str(timeout))
         return JSONResponse(self._describe_view(view))
+
+    async def change_schedule(self, request: Request) -> Response:
+        if (problem := self._guard.problem(request)) is not None:
+            return _error_response(*problem)
+        try:
+            body = await request.json()
+        except (ClientDisconnect, ValueError, RecursionError):
+            body = None
+        if not isinstance(body, dict) or body.keys() != {"name"} or not isinstance(body["name"], str):
+            return _error_response(400, 'expected an object with the "name" of a schedule')
+        delete = request.url.path.endswith("/delete")
+        try:
+            await self._member.change_schedule(body["name"], delete=delete)
+        except SettingsError as unknown:
+            return _error_response(404, str(unknown))
+        except StateError as refusal:
+            return _error_response(409, str(refusal))
+        except WaitTimeout as timeout:
+            return _error_response(504, str(timeout))
+        return JSONResponse({"deleted" if delete else "reset": True, "name": body["name"]})
 
     async def leave(self, request: Request) -> Response:
         if (problem := self._guard.problem(request)) is not None:
@@ -331,6 +364,12 @@ class _EventStream(StreamingResponse):
             await super().__call__(scope, receive, send)
         finally:
             self._admin._streams -= 1
+
+
+def _describe_schedule(status: ScheduleStatus) -> dict[str, Any]:
+    row = {field.name: getattr(status, field.name) for field in fields(status)}
+    times = {key: value.isoformat() for key, value in row.items() if isinstance(value, datetime)}
+    return {**row, **times, "running_on": status.running_on and str(status.running_on)}
 
 
 def _parse_update(body: bytes) -> tuple[dict[str, str | None], bool | None]:

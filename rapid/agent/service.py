@@ -23,6 +23,7 @@ from rapid.overlay.member import Endpoint, NodeId
 from rapid.views.status import MemberStatus
 from rapid.views.view import View
 from rapid.views.work_status import WorkStatus
+from rapid.work.schedule_status import ScheduleStatus
 
 Print = Callable[[Report], None]
 ALERT_DELAY = 0.05
@@ -154,6 +155,18 @@ class AgentService:
     async def survey_work(self) -> Mapping[Endpoint, tuple[WorkStatus, ...] | None]:
         """See :meth:`rapid.Cluster.survey_work`."""
         return await self._cluster.survey_work()
+
+    async def schedules(self) -> tuple[ScheduleStatus, ...]:
+        """See :meth:`rapid.Cluster.schedules`."""
+        return await self._cluster.schedules()
+
+    async def change_schedule(self, name: str, *, delete: bool) -> None:
+        """Reset or delete the record of a schedule."""
+        try:
+            async with asyncio.timeout(UPDATE_TIMEOUT):
+                await (self._cluster.delete_schedule if delete else self._cluster.reset_schedule)(name)
+        except TimeoutError:
+            raise WaitTimeout(f"the members have not agreed within {UPDATE_TIMEOUT:g} s; try again") from None
 
     async def force_new_cluster(self) -> View:
         """See :meth:`rapid.Cluster.force_new_cluster`."""

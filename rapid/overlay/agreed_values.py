@@ -15,9 +15,11 @@ VALUE_LIMIT = 256 * 1024
 TOTAL_LIMIT = 1024 * 1024
 """The maximum total size of a configuration's values, in bytes."""
 NAMES_LIMIT = 1024
-"""The maximum number of values in a configuration. A value is never deleted."""
+"""The maximum number of values in a configuration."""
 NAME_LIMIT = 512
 """The maximum length of a name, in bytes of UTF-8."""
+DELETION = 2**64 - 1
+"""The nonce of a write that deletes its value, from level 4 on."""
 GAPS = "rapid/gaps"
 """The name of an empty value. Each revision says that another cluster may have had newer values."""
 
@@ -40,6 +42,11 @@ class Value:
         name = self.name.encode()
         head = b"%d:%b:%d:%d:" % (len(name), name, self.revision, self.nonce)
         object.__setattr__(self, "digest", xxhash.xxh3_128_digest(head + self.data))
+
+    @property
+    def deletes(self) -> bool:
+        """Whether this write removes the name. Its next value has revision 1 again."""
+        return self.nonce == DELETION
 
 
 class AgreedValues:
@@ -88,18 +95,25 @@ class AgreedValues:
 
     def apply(self, writes: tuple[Value, ...]) -> AgreedValues:
         """Return the values after writes that :meth:`select` has chosen."""
-        return AgreedValues((*self, *writes)) if writes else self
+        if not writes:
+            return self
+        return AgreedValues(value for value in AgreedValues((*self, *writes)) if not value.deletes)
 
     def _problem(self, write: Value, count: int, size: int) -> str | None:
         old = self.get(write.name)
         if write.revision != (0 if old is None else old.revision) + 1:
             return f"revision {write.revision} of {write.name!r} does not follow the present one"
+        if write.deletes and (old is None or write.data):
+            return f"the deletion of {write.name!r} needs a value, and carries no data"
         if not 0 < len(write.name.encode()) <= NAME_LIMIT:
             return f"the name {write.name[:40]!r} must have 1 to {NAME_LIMIT} bytes"
         if len(write.data) > VALUE_LIMIT:
             return f"{write.name!r} has {len(write.data)} bytes, and the limit is {VALUE_LIMIT}"
         if old is None and count >= NAMES_LIMIT:
-            return f"the cluster has no room for {write.name!r}: it holds the limit of {NAMES_LIMIT} names"
+            return (
+                f"the cluster has no room for {write.name!r}: it holds the limit of {NAMES_LIMIT} names; "
+                "'rapid schedules delete NAME' frees one"
+            )
         size += len(write.data) - (0 if old is None else len(old.data))
         if size > TOTAL_LIMIT:
             return f"with {write.name!r} all values have {size} bytes, and the limit is {TOTAL_LIMIT}"

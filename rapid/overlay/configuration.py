@@ -204,7 +204,13 @@ class Configuration:
         """Return why this configuration cannot take a write, or None when it can."""
         if self.level < VALUES_LEVEL:
             return f"some members speak level {self.level} of the protocol, which has no agreed values"
+        if write.deletes and not self._deletes_values:
+            return f"some members speak a level below {LEVEL_0_3} of the protocol, which deletes no values"
         return self.values.problem(write)
+
+    @property
+    def _deletes_values(self) -> bool:
+        return min((self.level, *map(level_of, self.seats))) >= LEVEL_0_3
 
     # -- the voters: those members that agree on the next configuration
 
@@ -428,6 +434,8 @@ class Configuration:
         # a member of an older version would ignore the values, and compute another digest
         if self.level < VALUES_LEVEL or any(level_of(member) < VALUES_LEVEL for member in cut.joined):
             return "a member would not know agreed values"
+        if not self._deletes_values and any(write.deletes for write in cut.writes):
+            return "a member would keep a deleted value"
         return None if self.values.select(cut.writes) == cut.writes else "a write does not apply"
 
     def _problem_of_voters(self, cut: Cut) -> str | None:

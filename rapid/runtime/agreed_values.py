@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
 from rapid.errors import StateError
-from rapid.overlay.agreed_values import Value
-from rapid.overlay.member import VALUES_LEVEL
+from rapid.overlay.agreed_values import DELETION, Value
+from rapid.overlay.member import LEVEL_0_3, VALUES_LEVEL, Endpoint, level_of
+from rapid.runtime.environment import environment
 from rapid.views.view import View
 
 if TYPE_CHECKING:
+    from rapid.overlay.configuration import Configuration
     from rapid.protocol.node import Node
 
 
@@ -20,6 +21,8 @@ class ValueSource(Protocol):
 
     @property
     def view(self) -> View: ...
+    @property
+    def _configuration(self) -> Configuration | None: ...
 
     async def wait_for(self, *, predicate: Callable[[View], bool]) -> View: ...
     def _call_node(self, action: Callable[[Node, float], None]) -> None: ...
@@ -40,24 +43,29 @@ def values_refusal(view: View) -> str | None:
 
 
 async def compare_and_set(
-    cluster: ValueSource, name: str, expected: Value | None, data: bytes
+    cluster: ValueSource, name: str, expected: Value | None, data: bytes | None
 ) -> Value | None:
     """Replace the value ``expected`` in one view change; None expects that the name is absent.
 
-    Waits while the cluster has no quorum. A cancelled write may still be stored.
+    ``data=None`` deletes the value. Waits while there is no quorum. A cancelled write may still be stored.
 
     Returns:
-        The new value, once ``cluster.view`` has it. None when the view has another value than these two:
+        The new value, once ``cluster.view`` shows it. None when the view has another value than these two:
         another write came first or, if this member skipped views, has replaced this one already.
 
     Raises:
         StateError: The member is closed, the view has a member of an older version, or a limit is exceeded.
     """
-    write = Value(name, 1 if expected is None else expected.revision + 1, data, secrets.randbits(64))
+    nonce = DELETION if data is None else environment().random.randrange(DELETION)
+    write = Value(name, 1 if expected is None else expected.revision + 1, data or b"", nonce)
 
     def is_decided(view: View) -> bool:
         if read_value(view, name) != expected:
             return True
+        if write.deletes and (older := _find_older(cluster)) is not None:
+            raise StateError(
+                f"cannot delete {name[:80]!r}: all members must run 0.3.0 or later; upgrade {older}"
+            )
         if (problem := values_refusal(view) or view._values.problem(write)) is not None:
             raise StateError(f"cannot store {name[:80]!r} in the cluster: {problem}")
         return False
@@ -69,4 +77,11 @@ async def compare_and_set(
             view = await cluster.wait_for(predicate=is_decided)
         finally:
             cluster._call_node(lambda node, now: node.withdraw_write(write))
-    return write if read_value(view, name) == write else None
+    return write if read_value(view, name) == (None if write.deletes else write) else None
+
+
+def _find_older(cluster: ValueSource) -> Endpoint | None:
+    """Return a member or a seat that cannot delete values. Views do not show the levels."""
+    mine = cluster._configuration
+    everyone = () if mine is None else (*mine.members, *mine.seats)
+    return next((member.endpoint for member in everyone if level_of(member) < LEVEL_0_3), None)

@@ -59,6 +59,8 @@ class Feed:
         self.callbacks_failed: int = 0
         self.hangs: dict[object, str] = {}
         """The blocks whose event loops do not respond, each with a description."""
+        self.problems: dict[object, str] = {}
+        """Descriptions of work that does not run as it should, although the member is ready."""
         self.confirmed: bool = True
         """False after a restart from a state file, until a majority has answered."""
         self.outranked: Outranked = Outranked(None)
@@ -116,6 +118,8 @@ class Feed:
                 found = replace(found, outranked_by=str(rival), reason=found.reason or str(self.outranked))
             if hangs := tuple(self.hangs.values()):
                 found = replace(found, hung=True, reason=found.reason or hangs[0])
+            if problems := tuple(self.problems.values()):
+                found = replace(found, reason=found.reason or problems[0])
             if self.closed:
                 return replace(found, state=MemberState.CLOSED)
             if (self.departs or self.leaving) and self.view is not None:

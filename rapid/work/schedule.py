@@ -3,63 +3,51 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import secrets
-import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
-from datetime import datetime, timedelta, tzinfo
-from logging import ERROR, WARNING
+from datetime import tzinfo
+from logging import WARNING
+from math import inf
 from types import TracebackType
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import TYPE_CHECKING, Self
+from weakref import WeakKeyDictionary
 
 from rapid.arguments import require_bool, require_callable, require_number
-from rapid.errors import LeaseLost, SettingsError
+from rapid.durations import Duration, to_seconds
+from rapid.errors import SettingsError, StateError
 from rapid.log import log
-from rapid.overlay.agreed_values import Value
+from rapid.protocol.recovery.hold import hold_time
 from rapid.runtime.agreed_values import compare_and_set, read_value, values_refusal
+from rapid.runtime.clock import clock, wall_clock_ns
+from rapid.runtime.environment import environment
 from rapid.views.token import FencingToken
+from rapid.work import schedule_peers as peers
+from rapid.work.cron_syntax import read_cron
+from rapid.work.schedule_job import Job, ScheduledJob
+from rapid.work.schedule_job import choose_name as choose_name
+from rapid.work.schedule_peers import CLOCK_TOLERANCE, Answer, CheckedClock, Entered
+from rapid.work.schedule_record import PREFIX, VERSION, Missed, Progress, adopt, find_era, find_missed, merge
 from rapid.work.singleton import singleton
-from rapid.work.ticks import SECOND, CronTicks, PeriodicTicks, Ticks, load_zone, to_datetime
+from rapid.work.ticks import SECOND, CronTicks, PeriodicTicks, Ticks, to_datetime
+from rapid.work.zones import describe_zone, load_zone
 
 if TYPE_CHECKING:
     from rapid.cluster import Cluster
-    from rapid.overlay.member import Member
+    from rapid.overlay.agreed_values import Value
+    from rapid.overlay.member import Endpoint, Member
+    from rapid.runtime.lease_client import LeaseClient
 
-Job = Callable[[datetime, FencingToken], Awaitable[object]]
-
-NAME_LIMIT = 100
-"""The most characters of a name."""
 LONGEST_SLEEP = 1.0
 """Seconds between two readings of the wall clock, which may be set at any time."""
-CLOCK_TOLERANCE = 5 * SECOND
-"""How far the last tick may lie ahead of this member's clock without a warning."""
+HUNG_AFTER = 60 * SECOND
+"""For how long a job may keep the next tick waiting, unless ``max_lateness`` is shorter."""
 YEAR = 366 * 86400
+LATE = "they are later than max_lateness"
 
 
 def read_clock() -> int:
     """Return the wall clock's time, in microseconds since the Unix epoch."""
-    return time.time_ns() // 1000
-
-
-class Progress(NamedTuple):
-    """The agreed value of a schedule. Every tick up to ``tick`` was claimed or missed.
-
-    ``claim`` identifies the write that claimed ``tick``. ``unfinished``: the next owner must repeat it.
-    """
-
-    tick: int
-    claim: str = ""
-    unfinished: bool = False
-
-    def encode(self) -> bytes:
-        return json.dumps(self._asdict(), separators=(",", ":")).encode()
-
-    @classmethod
-    def decode(cls, data: bytes) -> Progress:
-        """Read a stored value, ignoring the keys that later versions may add."""
-        fields = json.loads(data)
-        return cls(fields["tick"], fields["claim"], fields["unfinished"])
+    return wall_clock_ns() // 1000
 
 
 class schedule:  # noqa: N801 - it reads like a function: async with rapid.schedule(...)
@@ -72,26 +60,31 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
     A job that raises is logged and counted as ``ticks_failed``, and its tick is not repeated. Exactly once
     needs ``at_least_once`` and an idempotent job.
 
+    A duration is a number of seconds, a ``timedelta``, or text such as ``"5m"``.
+
     Args:
         cluster: The member, which must have started when the block is entered.
         job: The async function. It gets the tick as an aware ``datetime``, and a :class:`FencingToken`.
-        every: The period, in seconds or as a ``timedelta``. Ticks are its multiples since the Unix epoch. It
-            must be at least twice ``settings.batch_max_delay``: 1 s by default.
+        every: The period. Ticks are its multiples since the Unix epoch. It must be at least twice
+            ``settings.batch_max_delay``: 1 s by default.
         cron: A cron expression of five fields, in place of ``every``. Needs the extra ``cron``.
-        name: The name under which the cluster keeps the last tick; by default the name of ``job``.
+        name: The name under which the cluster keeps the last tick; by default the name of ``job``. Each job
+            needs its own.
         timezone: The time zone of ``cron`` and of the ticks that ``job`` gets: an IANA name or a ``tzinfo``.
-        max_lateness: Seconds after its time until which a tick is still started. Later ticks are logged and
-            counted as ``ticks_missed``.
+        max_lateness: How long after its time a tick is still started. Later ticks are logged and counted as
+            ``ticks_missed``.
+        timeout: How long a job may run. It is then cancelled, and its tick has failed.
         at_least_once: Whether to repeat a tick, however late, when its member failed or lost its lease
             before the job ended. By default a tick starts at most once.
         role: Only members with this ``role`` in their metadata run the job.
         where: Only members for which this holds run the job.
-        handoff_timeout: Seconds that a running job gets to finish when the schedule moves or the block ends.
+        handoff_timeout: How long a running job gets to finish when the schedule moves or the block ends.
             It is cancelled afterwards.
 
     Raises:
         SettingsError: An argument is not valid.
-        StateError: The block is entered before the member has started, or a second time.
+        StateError: The block is entered before the member has started, or a second time, or this member has
+            another job under its name.
     """
 
     def __init__(
@@ -99,26 +92,24 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         cluster: Cluster,
         job: Job,
         *,
-        every: float | timedelta | None = None,
+        every: Duration | None = None,
         cron: str | None = None,
         name: str | None = None,
         timezone: str | tzinfo = "UTC",
-        max_lateness: float = 60.0,
+        max_lateness: Duration = 60.0,
+        timeout: Duration | None = None,
         at_least_once: bool = False,
         role: str | None = None,
         where: Callable[[Member], bool] | None = None,
-        handoff_timeout: float = 10.0,
+        handoff_timeout: Duration = 10.0,
     ) -> None:
         require_callable("job", job, "an async function of a tick and a fencing token")
         require_bool("at_least_once", at_least_once)
-        require_number("max_lateness", max_lateness)
-        if not 0 < max_lateness <= YEAR:
-            raise SettingsError("max_lateness", f"{max_lateness} s; take more than 0 and at most a year")
+        self._max_lateness = round(_read_duration("max_lateness", max_lateness) * SECOND)
         self._cluster = cluster
-        self._job = job
         self._name = choose_name(name, job)
-        self._key = f"schedule/{self._name}"
-        self._singleton = singleton(
+        self._key = PREFIX + self._name
+        self._singleton = _Seat(
             cluster,
             self._run,
             name=self._key,
@@ -126,25 +117,43 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             where=where,
             exclusive=True,
             drain=self._drain,
-            handoff_timeout=handoff_timeout,
+            handoff_timeout=to_seconds("handoff_timeout", handoff_timeout),
         )
-        self._zone = load_zone(timezone)
-        self._ticks = _create_ticks(every, cron, self._zone, 2 * cluster.settings.batch_max_delay)
-        self._max_lateness = round(max_lateness * SECOND)
+        self._ticks, self._zone = _create_ticks(every, cron, timezone, 2 * cluster.settings.batch_max_delay)
+        seconds = None if timeout is None else _read_duration("timeout", timeout)
+        self._job = ScheduledJob(cluster, self._name, job, self._zone, seconds)
         self._at_least_once = at_least_once
         self._draining = asyncio.Event()
         self._stepping = asyncio.Lock()
-        self._unstarted: str | None = None
-        """This member's last claim, until its job starts. A claim may be stored while the lease lapses."""
-        self._finished: str | None = None
-        """The last claim whose job has ended here."""
+        self._watcher: asyncio.Task[None] | None = None
+        self._claimed: Progress | None = None
+        """This member's last claim. It may be stored while the lease lapses, and its job start later."""
+        self._owned_since = self._stepped_at = -inf
+        self._known: tuple[str, Progress] | None = None
+        """The last record that this member has seen, and its cluster."""
+        self._behind_since: int | None = None
+        self._declined = False
+        self._compared: object = None
+        self._reported: tuple[str, str] | None = None
 
     def owner(self) -> Member | None:
         """Return the member that runs the job according to the newest view, or None when there is none."""
         return self._singleton.owner()
 
     async def __aenter__(self) -> Self:
-        await self._singleton.__aenter__()
+        client = self._cluster.lease_client
+        self._member = _Schedules.of(client)
+        if twin := self._member.find(self._name):
+            if not twin._job.is_same(self._job):
+                raise StateError(
+                    f"this member already runs the schedule {self._name!r} with another job, "
+                    f"{twin._job.name}; give each schedule its own name="
+                )
+            self._stepping = twin._stepping
+        with self._cluster._require_bound().environment.entered():
+            await self._singleton.__aenter__()
+            self._member.add(self)
+            self._watcher = asyncio.create_task(self._watch())
         self._warn_of_older_members()
         return self
 
@@ -152,22 +161,45 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Let a running job finish, and hand the schedule to another member."""
-        await self._singleton.__aexit__(kind, error, trace)
+        assert self._watcher is not None, "it was entered"
+        try:
+            await self._singleton.__aexit__(kind, error, trace)
+        finally:
+            self._member.remove(self)
+            self._watcher.cancel()
+            self._report_unstarted()
+            self._show_problem("conflict", None)
+
+    @property
+    def _unstarted(self) -> Progress | None:
+        return None if self._claimed is None or self._claimed.claim == self._job.started else self._claimed
+
+    def _show_problem(self, kind: str, problem: str | None) -> None:
+        """Show a problem in the member's status, which stays ready, or remove it with None."""
+        if problem is None:
+            self._cluster._feed.problems.pop((id(self), kind), None)
+        else:
+            self._cluster._feed.problems[id(self), kind] = problem
+
+    def _describe(self) -> Entered:
+        return Entered(self._job.name, self._ticks.rule, self._declined, self._job.running, self._job.hung)
 
     def _warn_of_older_members(self) -> bool:
         if (reason := values_refusal(self._cluster.view)) is not None:
             log.report(WARNING, "a schedule waits for an upgrade", schedule=self._name, reason=reason)
         return reason is not None
 
+    # the owner
+
     async def _run(self, token: FencingToken) -> None:
         draining = self._draining = asyncio.Event()
+        self._stepped_at, self._behind_since = -inf, None
         if self._warn_of_older_members():
             await self._cluster.wait_for(predicate=lambda view: values_refusal(view) is None)
-        was_behind = False
         while not draining.is_set():
             async with self._stepping:
-                pause = await self._step(token)
-            was_behind = self._check_clock(was_behind)
+                # of two blocks with one job on this member, the later one has the newer rule
+                pause = await self._step(token) if self._member.find(self._name) is self else inf
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(pause, LONGEST_SLEEP)):
                     await draining.wait()
@@ -176,117 +208,296 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         """Let the present tick finish, and record that, so that the next owner does not repeat it."""
         self._draining.set()
         async with self._stepping:
-            if (value := read_value(self._cluster.view, self._key)) is not None:
-                progress = Progress.decode(value.data)
-                if progress.unfinished and progress.claim == self._finished:
-                    await self._store(value, Progress(progress.tick))
-
-    def _check_clock(self, was_behind: bool) -> bool:
-        """Warn once when the last tick lies in this member's future; return whether it does."""
-        value = read_value(self._cluster.view, self._key)
-        ahead = 0 if value is None else Progress.decode(value.data).tick - read_clock()
-        if ahead > CLOCK_TOLERANCE and not was_behind:
-            log.report(
-                WARNING,
-                "a schedule waits for this member's clock",
-                schedule=self._name,
-                seconds=ahead // SECOND,
-            )
-        return ahead > CLOCK_TOLERANCE
+            value, record = self._read()
+            if record is not None and record.unfinished and record.claim == self._job.finished:
+                await self._store(value, record.move_to(record.position))
 
     async def _step(self, token: FencingToken) -> float:
-        """Take the action that the agreed progress calls for; return the seconds until the next one."""
-        value, now = read_value(self._cluster.view, self._key), read_clock()
-        if value is None:
-            await self._store(None, Progress(now))
+        """Take the action that the record calls for; return the seconds until the next one."""
+        await self._carry_over()
+        now = await self._read_time()
+        view, (value, stored) = self._cluster.view, self._read()
+        if stored is None:
+            rule, job = self._ticks.rule, self._job.name
+            await self._store(None, Progress(now, "", False, VERSION, rule, job, find_era(view), now))
             return 0.0
-        progress = Progress.decode(value.data)
-        if progress.claim == self._unstarted or (progress.unfinished and progress.claim != self._finished):
-            await self._run_tick(progress, token)
+        if stored.job not in ("", self._job.name) and await self._leave_name_to(stored.job):
+            return inf
+        if self._must_start(stored, now):
+            await self._run_tick(stored, token)
             return 0.0
-        missed_until = max(progress.tick, now - self._max_lateness)
-        missed = self._ticks.count(progress.tick, missed_until)
-        tick = self._ticks.find_next(missed_until)
-        if tick <= now:
-            await self._claim(value, tick, missed, token)
-        elif missed or progress.unfinished:
-            await self._store(value, Progress(missed_until), missed)
+        if self._unstarted is not None and stored.position >= self._unstarted.tick:
+            self._report_unstarted(stored)
+        owned_since = now - round((self._stepped_at - self._owned_since) * SECOND)
+        record, missed = adopt(stored, view, self._ticks, self._job.name, owned_since)
+        earliest = now - self._max_lateness
+        tick = record.find_open(self._ticks, max(earliest, self._find_start(record, now)))
+        if late := find_missed(record, self._ticks, earliest, LATE):
+            record, missed = record.move_to(earliest), missed + late
+        if tick <= now and not self._draining.is_set():
+            await self._claim(value, record, tick, missed, token)
+        elif record != stored or record.unfinished:
+            await self._store(value, record.move_to(record.position), missed)
         else:
             return (tick - now) / SECOND
         return 0.0
 
-    async def _claim(self, value: Value, tick: int, missed: int, token: FencingToken) -> None:
-        claimed = Progress(tick, secrets.token_hex(8), self._at_least_once)
-        self._unstarted = claimed.claim
+    async def _read_time(self) -> int:
+        """Return the time, and note whether this owner has stood still for long enough to have a rival."""
+        settings = self._cluster.settings
+        calls, find_peers = self._cluster.lease_client.member.calls, self._singleton.find_peers
+        now = await self._member.clock.read(calls, find_peers, settings.probe_timeout)
+        before, self._stepped_at = self._stepped_at, clock()
+        if self._stepped_at - before > LONGEST_SLEEP + hold_time(settings):
+            self._owned_since = self._stepped_at
+        return now
+
+    def _must_start(self, record: Progress, now: int) -> bool:
+        """Return whether the claimed tick still has to start here."""
+        if record.unfinished:
+            return record.claim != self._job.finished
+        is_mine = self._unstarted is not None and self._unstarted.claim == record.claim
+        return is_mine and record.tick > now - self._max_lateness
+
+    def _find_start(self, record: Progress, now: int) -> int:
+        """Return the instant after which ticks are due: the record's position, unless that is in the future.
+
+        Then a wrong clock has written it, or this one was set back. The spans say which ticks are left.
+        """
+        if (lead := record.position - now) <= CLOCK_TOLERANCE:
+            self._behind_since = None
+            return record.position
+        if self._behind_since is None:
+            seconds = lead // SECOND
+            log.report(
+                WARNING, "a schedule waits for this member's clock", schedule=self._name, seconds=seconds
+            )
+        self._behind_since = min(now, self._behind_since or now)
+        return self._behind_since
+
+    async def _claim(
+        self, value: Value | None, record: Progress, tick: int, missed: list[Missed], token: FencingToken
+    ) -> None:
+        earlier = self._unstarted  # its write was withdrawn, but may still win
+        claim = earlier.claim if earlier and earlier.tick == tick else environment().random.randbytes(8).hex()
+        claimed = self._claimed = record.start(self._ticks, tick, claim, unfinished=self._at_least_once)
         try:
             is_stored = await self._store(value, claimed, missed)
         except asyncio.CancelledError:
-            self._report_interruption(tick)
+            self._job.report_interruption(tick)
             raise
         if is_stored:
             await self._run_tick(claimed, token)
+        elif not self._must_start(self._read()[1] or record, tick):
+            self._claimed = None
 
-    async def _store(self, value: Value | None, progress: Progress, missed: int = 0) -> bool:
-        """Replace the agreed progress. The member whose write skips ticks reports them."""
-        if await compare_and_set(self._cluster, self._key, value, progress.encode()) is None:
-            return False
-        if missed and value is not None:
-            first = self._format(self._ticks.find_next(Progress.decode(value.data).tick))
-            self._cluster.lease_client.member.count("ticks_missed", missed)
-            log.report(WARNING, "ticks were missed", schedule=self._name, count=missed, first=first)
+    async def _run_tick(self, claimed: Progress, token: FencingToken) -> None:
+        started = read_clock() + self._member.clock.offset
+        hung_at = max(started, self._ticks.find_next(claimed.tick)) + min(self._max_lateness, HUNG_AFTER)
+
+        async def watch_job() -> None:
+            now = await self._read_time()
+            if now > hung_at and not self._job.hung:
+                self._job.report_hang()
+                self._show_problem("hang", f"the job of the schedule {self._name!r} does not end")
+            value, record = self._read()
+            if self._job.hung and record is not None and record.claim == claimed.claim:
+                earliest = now - self._max_lateness
+                if missed := find_missed(record, self._ticks, earliest, LATE):
+                    with suppress(StateError):  # the next step meets it again, and no job is cancelled then
+                        await self._store(value, record._replace(passed=earliest), missed)
+
+        try:
+            await self._job.run(claimed.tick, claimed.claim, token, watch_job, LONGEST_SLEEP)
+        finally:
+            self._show_problem("hang", None)
+
+    async def _leave_name_to(self, job: str) -> bool:
+        """Give the schedule away if a member still has the job of the record; return whether one has."""
+        answers = await self._ask(self._singleton.find_peers(eligible=True))
+        for endpoint, theirs in answers.items():
+            if theirs.job == job and not theirs.declined:
+                self._report_difference(endpoint, theirs)
+                self._declined = True
+                self._singleton.decline()
+                return True
+        return False
+
+    # every member
+
+    async def _watch(self) -> None:
+        """Follow the record, also while another member owns the schedule."""
+        client = self._cluster.lease_client
+        while not client.closed:
+            with suppress(StateError, ValueError, TypeError):  # the owner meets these too, and reports them
+                await self._carry_over()
+                _, record = self._read()
+                if record is not None:
+                    await self._compare(record)
+                if self._unstarted is not None and not self._stepping.locked() and not self._is_owner():
+                    self._report_unstarted(record)
+            await asyncio.sleep(LONGEST_SLEEP)
+
+    async def _carry_over(self) -> None:
+        """Remember the record, and bring it along when this member has entered another cluster."""
+        while True:
+            cluster_id, (value, record) = self._cluster.view.cluster_id, self._read()
+            if self._known is not None and self._known[0] != cluster_id:
+                merged, missed = merge(record, self._known[1], self._ticks)
+                if merged != record:
+                    await self._store(value, merged, missed)
+                    continue
+            self._known = None if record is None else (cluster_id, record)
+            return
+
+    async def _compare(self, record: Progress) -> None:
+        """Warn when the owner has another job or rule. A record may also be left from an earlier release."""
+        if record.version < VERSION or (record.job, record.rule) == (self._job.name, self._ticks.rule):
+            self._show_problem("conflict", None)
+            self._compared = self._reported = None
+            return
+        owner = self.owner()
+        if owner is not None and self._compared != (case := (record.job, record.rule, owner.node_id)):
+            for endpoint, theirs in (await self._ask([owner.endpoint])).items():
+                self._compared = case
+                self._report_difference(endpoint, theirs)
+
+    def _report_difference(self, endpoint: Endpoint, theirs: Entered) -> None:
+        mine, other = (self._job.name, self._ticks.rule), (theirs.job, theirs.rule)
+        if other in (mine, self._reported) or endpoint == self._cluster.endpoint:
+            return
+        self._reported = other
+        reason = f"{endpoint} runs {theirs.job} ({theirs.rule}), and this member has {mine[0]} ({mine[1]})"
+        self._cluster.lease_client.member.count("schedule_conflicts")
+        log.report(
+            WARNING, "members differ in a schedule, and only one job runs", schedule=self._name, reason=reason
+        )
+        self._show_problem("conflict", f"members differ in the schedule {self._name!r}: {reason}")
+
+    def _report_unstarted(self, record: Progress | None = None) -> None:
+        """Count the claim of an earlier lease as missed, unless the record shows that its tick goes on."""
+        mine, self._claimed = self._unstarted, None
+        if mine is None or mine.unfinished:
+            return
+        is_taken = record is not None and record.tick == mine.tick and record.claim not in ("", mine.claim)
+        if record is None or (record.position >= mine.tick and not is_taken):
+            self._report_missed([Missed(1, mine.tick, "the lease ended before the job started")])
+
+    def _read(self) -> tuple[Value | None, Progress | None]:
+        value = read_value(self._cluster.view, self._key)
+        return value, None if value is None else Progress.decode(value.data)
+
+    async def _store(self, value: Value | None, record: Progress, missed: list[Missed] | None = None) -> bool:
+        """Replace the record. The member whose write gives up ticks reports them."""
+        try:
+            if await compare_and_set(self._cluster, self._key, value, record.encode()) is None:
+                return False
+        except asyncio.CancelledError:
+            self._report_missed(missed or [])  # the write may still be stored: better twice than never
+            raise
+        self._report_missed(missed or [])
         return True
 
-    async def _run_tick(self, progress: Progress, token: FencingToken) -> None:
-        self._unstarted = None
-        self._cluster.lease_client.member.count("ticks_started")
-        try:
-            await self._job(to_datetime(progress.tick, self._zone), token)
-        except (asyncio.CancelledError, LeaseLost):
-            self._report_interruption(progress.tick)
-            raise
-        except Exception as error:
-            self._cluster.lease_client.member.count("ticks_failed")
+    def _report_missed(self, missed: list[Missed]) -> None:
+        for count, tick, reason in missed:
+            self._cluster.lease_client.member.count("ticks_missed", count)
+            first = to_datetime(tick, self._zone).isoformat()
             log.report(
-                ERROR,
-                "a tick failed",
-                schedule=self._name,
-                tick=self._format(progress.tick),
-                exc_info=error,
+                WARNING, "ticks were missed", schedule=self._name, count=count, first=first, reason=reason
             )
-        self._finished = progress.claim
-        if (task := asyncio.current_task()) is not None and task.cancelling():
-            raise asyncio.CancelledError  # the job has swallowed the end of the term
 
-    def _report_interruption(self, tick: int) -> None:
-        self._cluster.lease_client.member.count("ticks_interrupted")
-        log.report(WARNING, "a tick was interrupted", schedule=self._name, tick=self._format(tick))
+    def _is_owner(self) -> bool:
+        return (owner := self.owner()) is not None and owner.endpoint == self._cluster.endpoint
 
-    def _format(self, tick: int) -> str:
-        return to_datetime(tick, self._zone).isoformat()
+    async def _ask(self, members: list[Endpoint]) -> dict[Endpoint, Entered]:
+        calls, seconds = self._cluster.lease_client.member.calls, 3 * self._cluster.settings.probe_timeout
+        answers = await peers.ask(calls, members, [self._name], seconds)
+        return {at: one.schedules[self._name] for at, one in answers.items() if self._name in one.schedules}
 
 
-def choose_name(name: str | None, job: object) -> str:
-    """Return the name of a schedule: the given one, or that of its job."""
-    if name is None:
-        name = getattr(job, "__name__", "")
-        if not name.isidentifier():
-            raise SettingsError("name", f"missing, and {job!r} has no name to use; pass name=")
-    if not isinstance(name, str) or not name.isprintable() or not 0 < len(name) <= NAME_LIMIT:
-        raise SettingsError("name", f"{name!r:.120}: expected 1 to {NAME_LIMIT} printable characters")
-    return name
+class _Seat(singleton):
+    """The singleton whose owner runs a schedule."""
+
+    def find_peers(self, *, eligible: bool = False) -> list[Endpoint]:
+        """Return the other members that have entered the block, or only those that may own it."""
+        members = self._cluster.view.offering("singleton", self._job.name).members
+        role, where = (self._role, self._where) if eligible else (None, None)
+        return [
+            member.endpoint
+            for member in members
+            if member.endpoint != self._cluster.lease_client.member.endpoint
+            and role in (None, member.metadata.get("role"))
+            and (where is None or where(member))
+        ]
+
+    def decline(self) -> None:
+        """Have the views prefer the other members."""
+        self._require_entered().state.decline(self._job.name)
 
 
-def _create_ticks(every: float | timedelta | None, cron: str | None, zone: tzinfo, shortest: float) -> Ticks:
+class _Schedules:
+    """The schedules that one member has entered, and their clock."""
+
+    _by_member: WeakKeyDictionary[LeaseClient, _Schedules] = WeakKeyDictionary()  # noqa: RUF012 - a registry
+
+    def __init__(self) -> None:
+        self._blocks: dict[str, list[schedule]] = {}
+        self.clock = CheckedClock(lambda: read_clock())  # tests replace the function
+
+    @classmethod
+    def of(cls, client: LeaseClient) -> _Schedules:
+        created = cls()
+        found = cls._by_member.setdefault(client, created)
+        if found is created:
+            client.member.call(lambda: peers.serve(client.member.calls, created._answer))
+        return found
+
+    def add(self, block: schedule) -> None:
+        self._blocks[block._name] = [*self._blocks.get(block._name, ()), block]
+
+    def remove(self, block: schedule) -> None:
+        if others := [other for other in self._blocks[block._name] if other is not block]:
+            self._blocks[block._name] = others
+        else:
+            del self._blocks[block._name]
+
+    def find(self, name: str) -> schedule | None:
+        """Return the block of this name that was entered last."""
+        return self._blocks.get(name, [None])[-1]
+
+    def _answer(self, names: list[str] | None) -> Answer:
+        found = {name: self.find(name) for name in (list(self._blocks) if names is None else names)}
+        return Answer(read_clock(), {name: block._describe() for name, block in found.items() if block})
+
+
+def _read_duration(field: str, value: Duration) -> float:
+    seconds = to_seconds(field, value)
+    require_number(field, seconds)
+    if not 0 < seconds <= YEAR:
+        raise SettingsError(field, f"{seconds} s; take more than 0 and at most a year")
+    return seconds
+
+
+def _create_ticks(
+    every: Duration | None, cron: str | None, timezone: str | tzinfo, shortest: float
+) -> tuple[Ticks, tzinfo]:
+    zone = load_zone(timezone)
     if cron is not None:
         if every is not None:
             raise SettingsError("cron", "not allowed with every; give one of them")
-        return CronTicks(cron, zone)
+        if (named := read_cron(cron)[1]) is not None:
+            given, zone = describe_zone(zone), load_zone(named)
+            if given not in ("UTC", describe_zone(zone)):
+                raise SettingsError("timezone", f"{given}, but cron names the time zone {named}; give one")
+        return CronTicks(cron, zone), zone
     if every is None:
         raise SettingsError("every", "missing; give every=SECONDS or cron='*/5 * * * *'")
-    seconds = every.total_seconds() if isinstance(every, timedelta) else every
+    if isinstance(every, str) and (every.startswith("@") or "*" in every):
+        raise SettingsError("every", f"{every!r:.120} is a cron expression; pass it as cron=")
+    seconds = to_seconds("every", every)
     require_number("every", seconds)
     if not shortest <= seconds <= YEAR:
         raise SettingsError(
             "every", f"{seconds} s; take {shortest:g} s to a year, since a tick is a view change"
         )
-    return PeriodicTicks(seconds)
+    return PeriodicTicks(seconds), zone

@@ -6,32 +6,29 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import islice, takewhile
 from typing import Protocol
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from rapid.errors import SettingsError
+from rapid.runtime.clock import wall_clock_ns
+from rapid.work.cron_syntax import read_cron
+from rapid.work.zones import describe_zone, localize, regularize
+from rapid.work.zones import load_zone as load_zone
 
 SECOND = 1_000_000
 EPOCH = datetime.fromtimestamp(0, UTC)
 COUNT_LIMIT = 10_000
 """The most ticks of a cron expression that are counted at once; each takes a search."""
-ALIASES = {
-    "@hourly": "0 * * * *",
-    "@daily": "0 0 * * *",
-    "@midnight": "0 0 * * *",
-    "@weekly": "0 0 * * 0",
-    "@monthly": "0 0 1 * *",
-    "@yearly": "0 0 1 1 *",
-    "@annually": "0 0 1 1 *",
-}
 
 
 class Ticks(Protocol):
+    rule: str
+    """The rule as records store it. Different spellings of it give the same text."""
+
     def find_next(self, after: int) -> int:
         """Return the first tick after this instant."""
         ...
 
     def count(self, after: int, until: int) -> int:
-        """Return the number of ticks after one instant, up to and including another."""
+        """Return the number of ticks after one instant, up to and including a later one."""
         ...
 
 
@@ -40,6 +37,7 @@ class PeriodicTicks:
 
     def __init__(self, seconds: float) -> None:
         self._period = round(seconds * SECOND)
+        self.rule = f"every {self._period / SECOND:.15g} s"
 
     def find_next(self, after: int) -> int:
         return (after // self._period + 1) * self._period
@@ -58,29 +56,27 @@ class CronTicks:
             raise SettingsError(
                 "cron", "needs the package 'cronsim'; pip install 'rapid-membership[cron]'"
             ) from None
-        if not isinstance(expression, str):
-            raise SettingsError("cron", f"{expression!r} is not a str; write it as '*/5 * * * *'")
-        self._expression = ALIASES.get(expression.strip().lower(), expression)
-        self._zone = zone
+        self._expression = read_cron(expression)[0]
+        self._zone = regularize(zone)
         self._search = cronsim.CronSim
-        # parsers disagree on where a sixth field for seconds stands
-        if len(self._expression.split()) != 5:
-            raise SettingsError(
-                "cron",
-                f"{expression!r}: expected five fields (minute, hour, day, month, weekday), such as "
-                "'*/5 * * * *'; for seconds use every=",
-            )
+        self._found = (0, 0)
+        """The last search and its result. An owner asks for the same tick every second."""
+        self.rule = f"{self._expression} {describe_zone(zone)}"
         try:
-            next(self._search(self._expression, datetime.now(zone)))
+            self.find_next(wall_clock_ns() // 1000)
         except (cronsim.CronSimError, ValueError) as error:
             raise SettingsError("cron", f"{expression!r}: {str(error).lower()}") from None
         except StopIteration:
             raise SettingsError("cron", f"{expression!r} matches no date") from None
 
     def find_next(self, after: int) -> int:
-        return next(self._iterate(after))
+        if not self._found[0] <= after < self._found[1]:
+            self._found = after, next(self._iterate(after))
+        return self._found[1]
 
     def count(self, after: int, until: int) -> int:
+        if until <= after or self.find_next(after) > until:
+            return 0
         return sum(
             1 for _ in islice(takewhile(lambda tick: tick <= until, self._iterate(after)), COUNT_LIMIT)
         )
@@ -92,19 +88,16 @@ class CronTicks:
                 yield tick
 
 
-def to_datetime(tick: int, zone: tzinfo) -> datetime:
-    return (EPOCH + timedelta(microseconds=tick)).astimezone(zone)
-
-
-def load_zone(timezone: str | tzinfo) -> tzinfo:
-    """Return the time zone with this IANA name. UTC needs no database."""
-    if isinstance(timezone, tzinfo):
-        return timezone
+def read_rule(rule: str) -> Ticks | None:
+    """Return the ticks of a stored rule; None if this process lacks its time zone or the extra ``cron``."""
     try:
-        return UTC if timezone == "UTC" else ZoneInfo(timezone)
-    except (ZoneInfoNotFoundError, ValueError, TypeError, OSError):
-        raise SettingsError(
-            "timezone",
-            f"unknown time zone {timezone!r}: expected a name such as 'Europe/Berlin'; a system without "
-            "time zones needs the package 'tzdata'",
-        ) from None
+        if rule.startswith("every "):
+            return PeriodicTicks(float(rule.split()[1]))
+        expression, _, zone = rule.rpartition(" ")
+        return CronTicks(expression, load_zone(zone if zone == "UTC" else zone.removeprefix("UTC")))
+    except (SettingsError, ValueError):
+        return None
+
+
+def to_datetime(tick: int, zone: tzinfo) -> datetime:
+    return localize(EPOCH + timedelta(microseconds=tick), zone)

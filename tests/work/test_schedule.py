@@ -1,4 +1,4 @@
-"""Schedules on real members. The tests set the wall clock, so no tick depends on the machine's speed."""
+"""Schedules on real members, in virtual time: ticks, failover, jobs that fail or hang, and names."""
 
 from __future__ import annotations
 
@@ -12,115 +12,62 @@ import pytest
 
 import rapid
 from rapid import blocking
-from rapid.runtime.agreed_values import read_value
-from rapid.testing import Network
+from rapid.testing import Network, virtual
 from rapid.work import schedule as module
 from tests.docs.programs import defined_by
+from tests.work.scheduled import Runs, count, forever, logged
 
 
-class Stage:
-    """Members with one schedule of a minute, and the ticks that they start, in minutes since the epoch."""
-
-    def __init__(self, network, stack):
-        self.network, self.stack = network, stack
-        self.minute = 100.5
-        self.started = []
-        self.blocks = {}
-        self.during = None
-
-    @property
-    def ticks(self):
-        return [tick for tick, _ in self.started]
-
-    async def start(self, count, **options):
-        members = await self.network.start(count)
-        for member in members:
-            block = rapid.schedule(member, partial(self.job, member), name="job", every=60, **options)
-            self.blocks[member] = await self.stack.enter_async_context(block)
-        await self.until(lambda: all(self.progress(member) for member in members))
-        await self.until(
-            lambda: all(len(m.view.offering("singleton", "schedule/job").members) == count for m in members)
-        )
-        return members
-
-    async def job(self, member, tick, token):
-        self.started.append((tick.timestamp() / 60, member))
-        if self.during is not None:
-            await self.during()
-
-    def progress(self, member):
-        value = read_value(member.view, "schedule/job")
-        return value and module.Progress.decode(value.data)
-
-    async def until(self, condition):
-        return await self.network.until(condition)
-
-    async def advance(self, minute, ticks):
-        self.minute = minute
-        await self.until(lambda: len(self.started) >= len(ticks))
-        assert self.ticks == ticks
+@pytest.mark.parametrize("at_least_once", [False, True])
+@virtual
+async def test_the_next_owner_catches_up_and_repeats_only_on_request(network, at_least_once):
+    runs = Runs(network, every=2, at_least_once=at_least_once)
+    members = await runs.start(3)
+    runs.during = forever
+    await runs.more(1)
+    runs.during, stuck = None, runs.ticks[-1]
+    await network.crash(runs.owner, silent=True)
+    await runs.more(15)
+    assert runs.ticks.count(stuck) == 1 + at_least_once
+    runs.assert_complete()
+    assert not count(members, "ticks_missed")
 
 
-@pytest.fixture
-async def stage(monkeypatch):
-    async with Network() as network, AsyncExitStack() as stack:
-        made = Stage(network, stack)
-        monkeypatch.setattr(module, "read_clock", lambda: int(made.minute * 60_000_000))
-        monkeypatch.setattr(module, "LONGEST_SLEEP", 0.01)
-        yield made
-
-
-@pytest.mark.parametrize(
-    ("at_least_once", "ticks"),
-    [(False, [101, 102, 103]), pytest.param(True, [101, 101, 102, 103], marks=pytest.mark.failover)],
-)
-async def test_the_next_owner_catches_up_and_repeats_only_on_request(stage, at_least_once, ticks):
-    await stage.start(3, at_least_once=at_least_once, max_lateness=130)
-    stage.during = asyncio.Event().wait
-    await stage.advance(101, [101])
-    stage.during = None
-    await stage.network.crash(stage.started[0][1])
-    await stage.advance(103.5, ticks)
-
-
-async def test_late_ticks_are_missed_and_neither_an_error_nor_the_clock_repeats_one(stage, caplog):
+@virtual
+async def test_late_ticks_are_missed_and_an_error_repeats_none(network):
     async def fail():
         raise NameError("typo")
 
-    [member] = await stage.start(1, at_least_once=True)
-    stage.during = fail
-    await stage.advance(105.5, [105])
-    await stage.until(lambda: not stage.progress(member).unfinished)
-    stage.minute = 50
-    await stage.until(lambda: "waits for this member's clock" in caplog.text)
-    stage.during = None
-    await stage.advance(106, [105, 106])
-    await stage.until(lambda: member.stats["ticks_started"] == 2)
+    runs = Runs(network, every="1m", max_lateness="30s", at_least_once=True)
+    [member] = await runs.start(1)
+    runs.during = fail
+    network.jump(member, 310)
+    await runs.more(1)
+    runs.during = None
+    await runs.more(1)
+    assert runs.steps == [300, 60]
     assert (member.stats["ticks_missed"], member.stats["ticks_failed"]) == (4, 1)
-    assert "ticks were missed" in caplog.text
-    assert "a tick failed" in caplog.text
+    assert logged(network, "ticks were missed")
+    assert logged(network, "a tick failed")
 
 
-@pytest.mark.failover
-async def test_a_running_job_finishes_before_the_schedule_moves(stage):
-    members = await stage.start(2, at_least_once=True)
-    proceed = asyncio.Event()
-    stage.during = proceed.wait
-    await stage.advance(101, [101])
-    owner = stage.started[0][1]
-    [other] = set(members) - {owner}
-    leaving = asyncio.create_task(owner.leave())
-    await stage.until(lambda: stage.blocks[other].owner() == other.me)
-    proceed.set()
-    await leaving
-    await stage.advance(102, [101, 102])
+@virtual
+async def test_a_running_job_finishes_before_the_schedule_moves(network):
+    runs = Runs(network, every=10, at_least_once=True)
+    await runs.start(2)
+    runs.during = partial(asyncio.sleep, 4)
+    await runs.more(1)
+    owner = runs.owner
+    await owner.leave()
+    await runs.more(2)
+    assert set(runs.steps) == {10}
     assert not owner.stats["ticks_interrupted"]
 
 
-@pytest.mark.failover
-async def test_a_tick_that_is_claimed_while_the_lease_lapses_still_runs(stage, monkeypatch):
-    await stage.start(1)
-    real = module.compare_and_set
+@virtual
+async def test_a_tick_that_is_claimed_while_the_lease_lapses_still_runs(network, monkeypatch):
+    runs, real = Runs(network, every=10), module.compare_and_set
+    await runs.start(1)
 
     async def lapse(*arguments):
         monkeypatch.setattr(module, "compare_and_set", real)
@@ -128,7 +75,145 @@ async def test_a_tick_that_is_claimed_while_the_lease_lapses_still_runs(stage, m
         raise rapid.LeaseLost("the lease has ended")
 
     monkeypatch.setattr(module, "compare_and_set", lapse)
-    await stage.advance(101, [101])
+    await runs.more(2)
+    assert set(runs.steps) == {10}
+
+
+@virtual
+async def test_members_join_and_leave_beside_fifty_schedules_and_no_tick_is_lost(network):
+    all_runs = [Runs(network, every=2, name=f"job-{number}") for number in range(50)]
+
+    async def app(cluster):
+        async with AsyncExitStack() as stack:
+            for runs in all_runs:
+                await stack.enter_async_context(runs.create(cluster))
+            await forever()
+
+    members = list(await network.start(2, app=app))
+    await network.until(lambda: all(runs.ticks for runs in all_runs))
+    members.append(await network.add(app=app))
+    await asyncio.sleep(5)
+    await members[0].leave()
+    await asyncio.sleep(6)
+    for runs in all_runs:
+        assert set(runs.steps) == {2}
+        assert runs.ticks[-1] > network.wall_clock().timestamp() - 4
+    assert not count(members, "ticks_missed")
+
+
+async def await_a_cancelled_child():
+    child = asyncio.create_task(forever())
+    await asyncio.sleep(0)
+    child.cancel()
+    await child
+
+
+async def cancel_itself():
+    asyncio.current_task().cancel()
+    await asyncio.sleep(0)
+
+
+async def fail_in_a_task_group():
+    async def fail():
+        await asyncio.sleep(0.1)
+        raise KeyError("child")
+
+    async with asyncio.TaskGroup() as group:  # before Python 3.13 this leaves its task marked as cancelled
+        group.create_task(fail())
+
+
+async def exit_the_program():
+    raise SystemExit(1)
+
+
+@pytest.mark.parametrize(
+    "end", [await_a_cancelled_child, cancel_itself, fail_in_a_task_group, exit_the_program]
+)
+@virtual
+async def test_any_end_of_a_job_within_its_lease_is_a_failure_of_that_tick_alone(network, end):
+    runs = Runs(network, every=2, at_least_once=True)
+    [member] = await runs.start(1)
+    runs.during = end
+    await runs.more(3)
+    assert set(runs.steps) == {2}
+    assert member.stats["ticks_failed"] >= 2
+    assert not member.stats["ticks_interrupted"]
+
+
+@virtual
+async def test_a_hung_job_is_reported_and_its_missed_ticks_are_counted_once(network):
+    runs, ends = Runs(network, every=2, max_lateness=5), asyncio.Event()
+    members = await runs.start(3)
+    runs.during = ends.wait
+    await runs.more(1)
+    runs.during, owner = None, runs.owner
+    await asyncio.sleep(30)
+    assert len(logged(network, "the job of a schedule does not end")) == owner.stats["ticks_hung"] == 1
+    assert owner.stats["ticks_missed"] >= 11
+    assert "does not end" in owner.status.reason
+    assert owner.status.is_ready
+    [status] = await next(member for member in members if member is not owner).schedules()
+    assert (status.hung, status.running_on) == (True, owner.endpoint)
+    ends.set()
+    await runs.more(6)
+    assert owner.status.reason is None
+    assert owner.stats["ticks_missed"] == runs.skipped
+
+
+@virtual
+async def test_a_timeout_cancels_the_job_and_the_next_tick_runs(network):
+    runs = Runs(network, every=5, timeout="2s", at_least_once=True)
+    [member] = await runs.start(1)
+    runs.during = forever
+    await runs.more(3)
+    assert set(runs.steps) == {5}
+    assert member.stats["ticks_timed_out"] == member.stats["ticks_failed"] == 2
+
+
+class Billing:
+    def __init__(self):
+        self.ticks = []
+
+    async def cleanup(self, tick, token):
+        self.ticks.append(tick)
+
+
+class Search(Billing):
+    pass
+
+
+@virtual
+async def test_a_member_refuses_a_second_job_under_a_name(network):
+    [member], billing = await network.start(1), Billing()
+    async with rapid.schedule(member, billing.cleanup, every=2):
+        with pytest.raises(rapid.StateError, match="its own name="):
+            await rapid.schedule(member, Billing().cleanup, every=2).__aenter__()
+        async with rapid.schedule(member, billing.cleanup, every=3):
+            await network.until(lambda: len(billing.ticks) > 3)
+    assert all(tick.timestamp() % 3 == 0 for tick in billing.ticks), "of one job the later rule holds"
+
+
+@virtual(seeds=3)
+async def test_a_name_stays_with_its_job_while_any_member_has_that(network):
+    billing, search = Billing(), Search()
+
+    async def app(service, cluster):
+        async with rapid.schedule(cluster, service.cleanup, every=2):
+            await forever()
+
+    [first] = await network.start(1, app=partial(app, billing))
+    await network.until(lambda: billing.ticks)
+    others = [await network.add(app=partial(app, search)) for _ in range(3)]
+    await asyncio.sleep(15)
+    assert not search.ticks
+    assert all("members differ" in member.status.reason for member in others)
+    assert all(member.stats["schedule_conflicts"] == 1 for member in others)
+    assert "members differ" in (await first.schedules())[0].problem
+    await first.leave()  # as at the end of a rollout that has renamed the function
+    await network.until(lambda: len(search.ticks) > 2)
+    ticks = billing.ticks + search.ticks
+    assert ticks == [ticks[0] + timedelta(seconds=2 * number) for number in range(len(ticks))]
+    assert not any(member.status.reason for member in others)
 
 
 def test_a_blocking_schedule_runs_a_plain_function():
@@ -184,12 +269,23 @@ async def job(tick, token):
         ({}, "every: missing"),
         ({"every": 0.5}, "take 1 s to a year"),
         ({"every": float("nan")}, "every"),
-        ({"every": "60"}, "every"),
+        ({"every": "soon"}, "every: 'soon'"),
+        ({"every": "*/5 * * * *"}, "pass it as cron="),
+        ({"every": 60, "timeout": "0s"}, "timeout"),
+        ({"cron": "0 9 * * * /usr/bin/report"}, "leave the command out"),
+        ({"cron": "0 0 9 ? * MON"}, "for seconds use every="),
+        ({"cron": "@every 5m"}, "for a period use every="),
+        ({"cron": "@reboot"}, "expected one of @hourly"),
+        ({"cron": "0 22-2 * * *"}, "runs backwards"),
+        ({"cron": "0 9 * * fri-mon"}, "runs backwards"),
+        ({"cron": "TZ=Asia/Tokyo 0 9 * * *", "timezone": "Europe/Berlin"}, "cron names the time zone"),
+        ({"cron": "0 9 * * *", "timezone": "UTC+2"}, "disagree on the sign"),
+        ({"cron": "0 9 * * *", "timezone": "CEST"}, "not an abbreviation"),
         ({"every": 60, "cron": "* * * * *"}, "not allowed with every"),
         ({"cron": "* * * * * *"}, "expected five fields"),
         ({"cron": "61 * * * *"}, "bad minute"),
         ({"cron": "0 0 */20 * 1L"}, "matches no date"),
-        ({"cron": "* * * * *", "timezone": "Berlin"}, "unknown time zone 'Berlin'"),
+        ({"cron": "* * * * *", "timezone": "Berlin"}, "write 'Europe/Berlin'"),
         ({"every": 60, "max_lateness": 0}, "max_lateness"),
         ({"every": 60, "at_least_once": "no"}, "at_least_once"),
         ({"every": 60, "name": ""}, "expected 1 to 100 printable characters"),
