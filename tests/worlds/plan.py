@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import inf
 from random import Random
 
@@ -96,6 +96,8 @@ def draw_plan(random: Random) -> Plan:
     if large or random.random() < 0.35:
         calls = sometimes(0.5, "counts", otherwise=None) if works[0].calls is None else None
         works.append(stateful("leader", None, size=4 << 20 if large else 0, calls=calls))
+    elif works[0].calls is None and random.random() < 0.5:  # drain and save each just fit
+        works[0] = replace(works[0], handoff_timeout=works[0].handle + (works[0].drain or 0.0) + 1.5)
     if random.random() < 0.35:
         drain = sometimes(0.7, 1.0, 9.0, otherwise=None)
         works.append(Work("export", 3, drain=drain, clean_up=sometimes(0.3, 0.1), handoff_timeout=20.0))

@@ -24,6 +24,7 @@ class Story:
         await self.world.begin()
         episodes = {
             self.re_enter: 4,
+            self.flicker: 2,
             self.update: 2,
             self.replace: 4,
             self.resize: 2,
@@ -78,6 +79,17 @@ class Story:
         await self._sleep(0, self.random.choice([0.0, 0.5, 2.0]))
         await replica.enter(spec)
 
+    async def flicker(self, replica):
+        """A block ends as soon as it has been entered, as after a failed start, and is entered again."""
+        work = self.random.choice(self.plan.works)
+        await replica.exit(work)
+        await self._sleep(0, 2)
+        await replica.enter(work)
+        await self._sleep(0, self.random.choice([0.0, 0.3]))
+        await replica.exit(work)
+        await self._sleep(0, 1)
+        await replica.enter(work)
+
     async def update(self, replica):
         self._changing += self.plan.works
         metadata = {"weight": self.random.choice(["0.1", "1", "5"]), "at": str(self.network.now)}
@@ -131,7 +143,7 @@ class Story:
         """The wall clock of a schedule's owner is wrong for a while."""
         schedule = self.random.choice(self.plan.schedules)
         owner = self.world.replicas.get(str(replica.find_owner(schedule.name, None)), replica)
-        seconds = self.random.choice([-3600, -7, -1, 1, 7])
+        seconds = self.random.choice([-3600, -7, -1, 1, 7, 30 * 86400])
         self.network.jump(owner.host, seconds)
         self.world.ticks.compare_clocks()
         await self._sleep(0, 3)
@@ -191,7 +203,8 @@ class Story:
 
     async def _await_removal(self, victim):
         others = [replica.cluster for replica in self.world.replicas.values()]
-        await self.network.until(lambda: not any(is_member(victim, one.view) for one in others), None)
+        while any(is_member(victim, one.view) for one in others):  # noqa: ASYNC110 - virtual time
+            await asyncio.sleep(0.03)
         return self.network.now
 
     async def cut_off(self, victim):

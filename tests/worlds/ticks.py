@@ -37,7 +37,8 @@ class Ticks:
         self.compare_clocks()
         ledger, run, runs = self._ledger, Run(round(tick.timestamp()), term), self.runs[schedule.name]
         ledger.counts["ticks"] += 1
-        if tick.timestamp() % schedule.every or tick > ledger.network.wall_clock():
+        early = (tick - ledger.network.wall_clock()).total_seconds()
+        if tick.timestamp() % schedule.every or early > self.skew + ledger.plan.latency:
             ledger.violate("tick is due", f"{term} starts {tick} at {ledger.network.wall_clock()}")
         for earlier in runs:
             if earlier.tick == run.tick and not self._may_repeat(schedule, earlier, run):

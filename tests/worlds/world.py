@@ -14,7 +14,7 @@ from tests.worlds.ticks import Ticks
 from tests.worlds.troubles import Trouble
 
 POLL = 0.1
-CALLS_PER_SECOND = 2.0
+CALLS_PER_SECOND = 1.0
 SETTLES_WITHIN = 90.0
 """Seconds after its last fault or change within which a cluster must run all work again."""
 
