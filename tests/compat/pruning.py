@@ -21,6 +21,8 @@ TOOLS = {
 """Private names with which the tests only capture logs, or start ``rapid agent`` and read its output."""
 ALLOWED = {*DOCUMENTED, *(f"{module}:{name}" for module, names in TOOLS.items() for name in names.split())}
 DOTTED = re.compile(r"\brapid(?:\.[a-z_]+)+")
+PRIVATE_IN_PROGRAM = re.compile(r"(?<=[\w)])\._[a-z]\w+(?=\.)|from tests\S* import \*")
+"""In the text of a program that a test runs in a process of its own."""
 OF_THE_LANGUAGE = re.compile(r"__\w+__|_replace|_asdict|_fields|_exit|_getframe")
 
 
@@ -168,8 +170,13 @@ def _find_cause(module, uses, interface, modules):
             return f"rapid.{node.attr}"
         if (helper := modules.get(module.imported.get(owner))) and node.attr in helper.private:
             return helper.private[node.attr]
-    paths = (path for text in uses.texts for path in DOTTED.findall(text))
-    return next(filter(interface.is_private_path, paths), None)
+    return next((cause for text in uses.texts if (cause := _check_text(text, interface))), None)
+
+
+def _check_text(text, interface):
+    """Return the private name in a string: a target of a patch, or a part of a program."""
+    found = [*filter(interface.is_private_path, DOTTED.findall(text)), *PRIVATE_IN_PROGRAM.findall(text)]
+    return found[0] if found else None
 
 
 def _check_import(node, module, interface, modules):

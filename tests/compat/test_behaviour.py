@@ -34,6 +34,7 @@ def test_helper(): fed()
 def test_module_of_helpers(): aids.fed()
 def test_fixture(stage): pass
 def test_attribute(): View()._values
+def test_program(): return "cluster._run.close()"
 def test_patch(monkeypatch): monkeypatch.setattr("rapid.runtime.feed.Feed", None)
 """
 
@@ -47,6 +48,7 @@ def test_only_the_tests_of_the_public_interface_remain(tmp_path):
         "name": "rapid.view.hidden",
         "module": "rapid.runtime",
         "attribute": "._values",
+        "program": "._run",
         "patch": "rapid.runtime.feed",
     } | dict.fromkeys(("helper", "module_of_helpers", "fixture"), "rapid.runtime.feed.Feed")
     rest = (tmp_path / "tests/test_a.py").read_text()
