@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from rapid.errors import ConfigurationError
-from rapid.overlay.agreed_values import NAMES_LIMIT, TOTAL_LIMIT, VALUE_LIMIT, AgreedValues, Value
+from rapid.overlay.agreed_values import DELETION, NAMES_LIMIT, TOTAL_LIMIT, VALUE_LIMIT, AgreedValues, Value
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.proto.codec import encode
@@ -59,6 +59,23 @@ def test_of_racing_writes_one_wins_and_other_names_share_its_view():
     assert held(world, "b") == {other}
     assert world.newest.version == version + 1
     assert not world.stats()["classic_rounds"]
+
+
+@pytest.mark.parametrize("level", [3, 4])
+def test_a_value_is_deleted_only_when_all_members_can(level):
+    world, members = cluster(2)
+    world.start(world.add("other:7400", seeds=members, level=level))
+    world.expect_agreement(30.0)
+    value = write(world, members[0], "a", b"1")
+    world.run(1.0)
+    deletion = Value("a", 2, b"", DELETION)
+    assert (world.newest.problem(Cut.of(writes=[deletion])) is None) == (level == 4)
+    world.call(world.live[0], lambda node, now: node.write(deletion, value, now))
+    world.run(2.0)
+    assert held(world, "a") == {None if level == 4 else value}
+    again = write(world, members[1], "a", b"2")
+    world.run(2.0)
+    assert held(world, "a") == {again}
 
 
 def test_a_member_without_a_vote_repeats_a_lost_write():

@@ -306,6 +306,10 @@ class Invariants:
             if write.revision != (0 if old is None else old.revision) + 1:
                 self._fail("values", f"{process} stores {write} over {old} in version {parent.version}")
             values[write.name] = write
+            if write.deletes:
+                if old is None or parent.level < 4:
+                    self._fail("values", f"{process} deletes {write.name!r} in version {parent.version}")
+                del values[write.name]
         return AgreedValues(values.values())
 
     def _check_update(self, process: Process, parent: Configuration, member: Member) -> None:

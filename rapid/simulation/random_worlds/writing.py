@@ -1,10 +1,10 @@
-"""Random worlds in which members increment agreed counters by compare-and-set while faults occur."""
+"""Random worlds in which members increment and delete agreed counters while faults occur."""
 
 from __future__ import annotations
 
 from functools import partial
 
-from rapid.overlay.agreed_values import Value
+from rapid.overlay.agreed_values import DELETION, Value
 from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import Event, Installed
 from rapid.simulation.engine.process import Process
@@ -54,6 +54,9 @@ class Writing(RandomWorld):
         revision = 1 if expected is None else expected.revision + 1
         self._written += 1
         write = Value(name, revision, b"%d" % revision, self._written)
+        deletion = Value(name, revision, b"", DELETION)
+        if self._written % 5 == 0 and process.membership.write_problem(deletion) is None:
+            write = deletion
         self.faults[WRITING[0]] += 1
         self._pending.setdefault(process, {})[write] = expected
         self.world.call(process, lambda node, now: node.write(write, expected, now))
