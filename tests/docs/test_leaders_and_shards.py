@@ -13,8 +13,9 @@ import pytest
 
 import rapid
 from rapid import FencingToken
+from rapid.testing import VirtualNetwork, virtual
 from tests.runtime.library_loop import until
-from tests.work.fakes import ANY, CLUSTER, OTHER, token
+from tests.work.fakes import CLUSTER, OTHER, token
 
 from .programs import defined_by
 
@@ -31,10 +32,11 @@ def guide() -> dict[str, Any]:
     )
 
 
+@virtual
 async def test_the_guides_program_reports_on_one_member(
-    guide: dict[str, Any], capsys: pytest.CaptureFixture[str]
+    network: VirtualNetwork, guide: dict[str, Any], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    program = asyncio.create_task(guide["lead"](ANY))
+    program = asyncio.create_task(guide["lead"](network.address()))
     said = ""
 
     def has_reported() -> bool:
@@ -74,11 +76,13 @@ def test_the_guides_store_rejects_old_tokens_and_those_of_other_clusters(
     store._db.close()
 
 
-@pytest.mark.verify
-async def test_the_guides_counter_answers_calls_and_loads_from_a_database(guide: dict[str, Any]) -> None:
+@virtual
+async def test_the_guides_counter_answers_calls_and_loads_from_a_database(
+    network: VirtualNetwork, guide: dict[str, Any]
+) -> None:
     db = sqlite3.connect(":memory:")
     db.executescript("CREATE TABLE counts (shard, fence, value); INSERT INTO counts VALUES (0, 0, 41)")
-    async with rapid.Cluster(ANY, settings=rapid.Settings.local()) as cluster:
+    async with rapid.Cluster(network.address(), settings=rapid.Settings.local()) as cluster:
         assert await guide["count"](cluster, "ann") == 1
         restore = partial(guide["load"], cluster, db)
         async with rapid.shards(cluster, 1, handle=guide["add"], restore=restore) as block:

@@ -16,6 +16,7 @@ import rapid
 from rapid import Cluster
 from rapid.counters import COUNTERS
 from rapid.integrations.opentelemetry import Instrumentation
+from rapid.testing import VirtualNetwork, virtual
 from tests.docs.programs import defined_by
 from tests.runtime.library_loop import until
 
@@ -205,11 +206,13 @@ async def test_members_share_a_provider(sdk: Sdk) -> None:
         assert all(name.endswith("/3") for name in values)
 
 
-async def test_the_work_of_a_member(sdk: Sdk) -> None:
+@virtual
+async def test_the_work_of_a_member(network: VirtualNetwork, sdk: Sdk) -> None:
     async def run(*_: object) -> None:
         await asyncio.Event().wait()
 
-    async with cluster_of(1) as (cluster,), rapid.shards(cluster, 3, run, name="tenants"):
+    cluster = await network.add()
+    async with rapid.shards(cluster, 3, run, name="tenants"):
         sdk.instrument(cluster)
         await until(lambda: sdk.values().get("rapid.work.running/shards/tenants") == 3)
         assert sdk.values()["rapid.work.unassigned/shards/tenants"] == 0

@@ -12,6 +12,7 @@ import rapid
 from rapid import Cluster, blocking
 from rapid.counters import COUNTERS
 from rapid.integrations.prometheus import ClusterCollector
+from rapid.testing import VirtualNetwork, virtual
 from rapid.views.status import MemberState
 from tests.docs.programs import defined_by
 from tests.runtime.library_loop import until
@@ -181,14 +182,15 @@ async def test_the_guide() -> None:
         assert scraped(guide["registry"])["rapid_cluster_size"] == 1
 
 
-async def test_the_metrics_of_the_alert_rules() -> None:
+@virtual
+async def test_the_metrics_of_the_alert_rules(network: VirtualNetwork) -> None:
     async def run(*_: object) -> None:
         await asyncio.Event().wait()
 
     async def place(view: rapid.View) -> dict[str, rapid.Endpoint | None]:
         return {"a": view.members[0].endpoint, "b": None, "c": None}
 
-    async with Cluster(ANY, settings=LOCAL, cluster_name="shop") as cluster:
+    async with Cluster(network.address(), settings=LOCAL, cluster_name="shop") as cluster:
         registry = registry_for(cluster)
         async with rapid.shards(cluster, place, run, name="tenants"):
             await until(lambda: scraped(registry).get("rapid_work_running{kind=shards}{name=tenants}") == 1)

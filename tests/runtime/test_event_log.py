@@ -18,6 +18,7 @@ from rapid.overlay.cut import Removal
 from rapid.overlay.member import ClusterId, Member, NodeId
 from rapid.protocol.outputs import Left, OtherClusterFound, QuorumLost, QuorumRestored
 from rapid.runtime.event_log import NAMES_LIMIT, Lifecycle
+from rapid.testing import VirtualNetwork, virtual
 from rapid.views.view import View, ViewChange, ViewGap
 
 from .library_loop import until
@@ -85,12 +86,15 @@ async def test_a_member_that_joins_and_leaves(logged: Records) -> None:
     assert [(change["version"], change["size"]) for change in changes] == [(2, 2), (3, 1)]
 
 
-async def test_members_that_fail_until_the_quorum_is_lost(logged: Records) -> None:
+@virtual
+async def test_members_that_fail_until_the_quorum_is_lost(network: VirtualNetwork, logged: Records) -> None:
     async with AsyncExitStack() as stack:
-        a = await stack.enter_async_context(Cluster(ANY, settings=LOCAL))
+        a = await stack.enter_async_context(Cluster(network.address(), settings=LOCAL))
         others = []
         for _ in range(4):
-            other = await stack.enter_async_context(Cluster(ANY, seeds=[a.endpoint], settings=LOCAL))
+            other = await stack.enter_async_context(
+                Cluster(network.address(), seeds=[a.endpoint], settings=LOCAL)
+            )
             others.append(other)
         await a.wait_for(5, timeout=30)
         await others[0].close()
@@ -99,7 +103,7 @@ async def test_members_that_fail_until_the_quorum_is_lost(logged: Records) -> No
         def failed() -> list[object]:
             return [fields["failed"] for _, _, fields in logged.events(a.endpoint) if fields.get("failed")]
 
-        await until(failed)  # the log has a thread of its own
+        await until(failed)
         assert failed() == [[str(others[0].endpoint)]]
         assert logged.names(others[0].endpoint)[-1] == ("INFO", "closed without leaving")
         for other in others[1:]:
@@ -108,7 +112,8 @@ async def test_members_that_fail_until_the_quorum_is_lost(logged: Records) -> No
         await a.close()
 
 
-async def test_an_eviction_and_the_way_back(logged: Records) -> None:
+@virtual
+async def test_an_eviction_and_the_way_back(network: VirtualNetwork, logged: Records) -> None:
     well = asyncio.Event()
     well.set()
     outcast: list[Cluster] = []
@@ -122,11 +127,11 @@ async def test_an_eviction_and_the_way_back(logged: Records) -> None:
         return [fields["reason"] for fields in events if fields["rejoining"] is rejoining]
 
     async with AsyncExitStack() as stack:
-        a = await stack.enter_async_context(Cluster(ANY, settings=LOCAL, health_check=check))
-        b = Cluster(ANY, seeds=[a.endpoint], settings=LOCAL, health_check=check)
+        a = await stack.enter_async_context(Cluster(network.address(), settings=LOCAL, health_check=check))
+        b = Cluster(network.address(), seeds=[a.endpoint], settings=LOCAL, health_check=check)
         await stack.enter_async_context(b)
         settings = Settings.local(join_warning=0.2)
-        c = await stack.enter_async_context(Cluster(ANY, seeds=[a.endpoint], settings=settings))
+        c = await stack.enter_async_context(Cluster(network.address(), seeds=[a.endpoint], settings=settings))
         outcast.append(c)
         await a.wait_for(3, timeout=20)
         well.clear()

@@ -12,6 +12,7 @@ import rapid
 from rapid import Change, Cluster, Evicted, OtherClusterFound, Settings, ViewGap
 from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.runtime.seeds import FAILED
+from rapid.testing import VirtualNetwork, virtual
 
 from .library_loop import until
 from .test_addresses import V4, free_port, member, until_all_agree
@@ -77,16 +78,19 @@ async def test_a_restarted_seed_is_found_after_discovery_listed_nobody() -> None
         assert seed.view.cluster_id == cluster_id
 
 
-async def test_an_eviction_is_told_and_the_member_comes_back_as_another() -> None:
+@virtual
+async def test_an_eviction_is_told_and_the_member_comes_back_as_another(network: VirtualNetwork) -> None:
     well = True
 
     async def health_check(of: rapid.Member) -> bool:
         return well or of.endpoint != victim.endpoint
 
     async with AsyncExitStack() as stack:
-        a = await member(stack, V4, health_check=health_check)
-        rest = [await member(stack, V4, [a.endpoint], health_check=health_check) for _ in range(2)]
-        victim = await member(stack, V4, [a.endpoint])
+        a = await member(stack, network.address(), health_check=health_check)
+        rest = [
+            await member(stack, network.address(), [a.endpoint], health_check=health_check) for _ in range(2)
+        ]
+        victim = await member(stack, network.address(), [a.endpoint])
         await until_all_agree([a, *rest, victim])
         before, view = victim.node_id, victim.view
         events = told(victim)
@@ -96,7 +100,7 @@ async def test_an_eviction_is_told_and_the_member_comes_back_as_another() -> Non
         await until_all_agree([a, *rest, victim])
         assert victim.node_id != before
         at = next(at for at, event in enumerate(events) if isinstance(event, Evicted))
-        await until(lambda: len(events) > at + 1)  # told on another thread than the view is set
+        await until(lambda: len(events) > at + 1)
         evicted, back = events[at : at + 2]
         assert isinstance(evicted, Evicted)
         assert (evicted.cluster_id, evicted.rejoining) == (view.cluster_id, True)
@@ -180,10 +184,11 @@ async def test_who_cannot_be_reached_is_told_so() -> None:
 # after the majority is gone
 
 
-async def test_a_new_cluster_may_be_forced_only_when_no_quorum_answers() -> None:
+@virtual
+async def test_a_new_cluster_may_be_forced_only_when_no_quorum_answers(network: VirtualNetwork) -> None:
     async with AsyncExitStack() as stack:
-        a = await member(stack, V4, settings=PATIENT)
-        rest = [await member(stack, V4, [a.endpoint], settings=PATIENT) for _ in range(4)]
+        a = await member(stack, network.address(), settings=PATIENT)
+        rest = [await member(stack, network.address(), [a.endpoint], settings=PATIENT) for _ in range(4)]
         await until_all_agree([a, *rest])
         before = a.view
         events = told(a)
@@ -205,7 +210,7 @@ async def test_a_new_cluster_may_be_forced_only_when_no_quorum_answers() -> None
         await until_all_agree([a, rest[1]])
         assert [event.view for event in events if isinstance(event, ViewGap)] == [view]
         # and it is a cluster like any other
-        newcomer = await member(stack, V4, [rest[1].endpoint])
+        newcomer = await member(stack, network.address(), [rest[1].endpoint])
         await until_all_agree([a, rest[1], newcomer])
 
 

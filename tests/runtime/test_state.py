@@ -15,6 +15,7 @@ from rapid.overlay.member import Endpoint, NodeId
 from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import Message
 from rapid.runtime.state_file import StateFile
+from rapid.testing import VirtualNetwork, virtual
 from rapid.transport.transport import Transport
 
 from .library_loop import until
@@ -144,9 +145,15 @@ async def test_a_restarted_member_has_no_quorum_until_the_others_answer(tmp_path
     await asyncio.gather(first.close(), second.close())
 
 
-async def test_one_that_was_removed_meanwhile_joins_again_through_its_seeds(tmp_path: Path) -> None:
-    async with Cluster(ANY, settings=LOCAL) as a, Cluster(ANY, seeds=[a.endpoint], settings=LOCAL):
-        c = await member(ANY, tmp_path / "state", seeds=[a.endpoint])
+@virtual
+async def test_one_that_was_removed_meanwhile_joins_again_through_its_seeds(
+    network: VirtualNetwork, tmp_path: Path
+) -> None:
+    async with (
+        Cluster(network.address(), settings=LOCAL) as a,
+        Cluster(network.address(), seeds=[a.endpoint], settings=LOCAL),
+    ):
+        c = await member(network.address(), tmp_path / "state", seeds=[a.endpoint])
         await c.close()
         await until(lambda: c.endpoint not in a.view)
         again = await member(c.endpoint, tmp_path / "state", seeds=[a.endpoint])
@@ -279,7 +286,9 @@ def test_what_is_no_path() -> None:
             Cluster(ANY, **options)
 
 
+@virtual
 async def test_exclusive_work_has_ended_when_the_next_process_can_go_on_with_the_state(
+    network: VirtualNetwork,
     tmp_path: Path,
 ) -> None:
     running: list[str] = []
@@ -298,7 +307,7 @@ async def test_exclusive_work_has_ended_when_the_next_process_can_go_on_with_the
         async with rapid.shards(cluster, ["x"], run, drain=drain):
             await asyncio.Event().wait()
 
-    async with Cluster(ANY, settings=LOCAL, state=tmp_path / "state") as cluster:
+    async with Cluster(network.address(), settings=LOCAL, state=tmp_path / "state") as cluster:
         serving = asyncio.create_task(serve(cluster))
         await until(lambda: running)
     assert not running
@@ -306,12 +315,14 @@ async def test_exclusive_work_has_ended_when_the_next_process_can_go_on_with_the
     await asyncio.wait([serving])
 
 
+@virtual
 async def test_a_founder_and_its_member_form_a_cluster_again_though_only_one_has_its_state(
+    network: VirtualNetwork,
     tmp_path: Path,
 ) -> None:
     """Nobody can agree any more, and the founder is the only seed."""
-    founder = await member(ANY, tmp_path / "state")
-    other = Cluster(ANY, seeds=[founder.endpoint], settings=LOCAL)
+    founder = await member(network.address(), tmp_path / "state")
+    other = Cluster(network.address(), seeds=[founder.endpoint], settings=LOCAL)
     await other.start()
     await founder.wait_for(2, timeout=10)
     await asyncio.gather(founder.close(), other.close())

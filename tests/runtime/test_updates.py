@@ -9,6 +9,7 @@ import pytest
 
 import rapid
 from rapid import Cluster, Settings, ViewChange
+from rapid.testing import VirtualNetwork, virtual
 
 from .library_loop import until
 
@@ -132,17 +133,18 @@ def test_a_process_without_seeds_has_to_vote() -> None:
         Cluster(ANY, votes=False)
 
 
-async def test_an_evicted_member_joins_again_with_its_update() -> None:
+@virtual
+async def test_an_evicted_member_joins_again_with_its_update(network: VirtualNetwork) -> None:
     evicted: list[rapid.Endpoint] = []
 
     async def health_check(member: rapid.Member) -> bool:
         return member.endpoint not in evicted
 
     settings = Settings.local()
-    a = Cluster(ANY, health_check=health_check, settings=settings)
+    a = Cluster(network.address(), health_check=health_check, settings=settings)
     async with a:
-        b = Cluster(ANY, seeds=[a.endpoint], health_check=health_check, settings=settings)
-        c = Cluster(ANY, seeds=[a.endpoint], settings=settings)
+        b = Cluster(network.address(), seeds=[a.endpoint], health_check=health_check, settings=settings)
+        c = Cluster(network.address(), seeds=[a.endpoint], settings=settings)
         async with b, c:
             await a.wait_for(3)
             await rejoin_updated(c, evicted)

@@ -45,7 +45,7 @@ class Outcome:
         return f"seed {self.seed} {self.digest} [{', '.join(self.told)}]: {verdict or 'ok'}"
 
 
-def run_seed(seed, *, with_timeline=False):
+def run_seed(seed, *, with_timeline=False, only=None):
     began, plan = time.process_time(), draw_plan(Random(f"plan {seed}"))
     network = VirtualNetwork(
         rapid.Settings.lan(lease=plan.lease), seed=seed, eager=plan.eager, time_limit=600
@@ -59,7 +59,7 @@ def run_seed(seed, *, with_timeline=False):
         async def main(network):
             try:
                 with suppress(Stuck):
-                    await story.tell()
+                    await story.tell(only)
             finally:  # the clean-up of killed processes comes later
                 violations.extend(world.ledger.violations)
                 counts.update(world.ledger.counts)

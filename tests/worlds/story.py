@@ -20,7 +20,8 @@ class Story:
         self._changing = []
         """The blocks that a planned change concerns in this episode."""
 
-    async def tell(self):
+    async def tell(self, only=None):
+        """Run the episodes that the seed draws, or those with these names."""
         await self.world.begin()
         episodes = {
             self.re_enter: 4,
@@ -42,7 +43,8 @@ class Story:
             self.restart_the_seed_unseen: 3 if self.plan.seeds == 1 else 1,
         }
         count = self.random.choice(EPISODES)
-        for episode in self.random.choices(list(episodes), list(episodes.values()), k=count):
+        drawn = self.random.choices(list(episodes), list(episodes.values()), k=count)
+        for episode in drawn if only is None else [getattr(self, name) for name in only]:
             self._changing = []
             await self._sleep(0, 1)
             self._tell(episode.__name__)
