@@ -113,11 +113,17 @@ class Link:
     connects: bool = True
     """Whether the sender can open connections to the receiver. False simulates a sender without free file
     descriptors: its sends fail with an error, but its replies on the receiver's connections still arrive."""
+    tcp: bool = False
+    """Whether ``loss`` drops packets of a TCP connection instead of messages. A lost packet is retransmitted
+    after a growing timeout, and delays all later messages. Messages are lost only when a connection has made
+    no progress for 10 s, and are never duplicated or reordered."""
 
     def __post_init__(self) -> None:
         for name in ("loss", "duplication", "reordering"):
             if not 0 <= getattr(self, name) <= 1:
                 raise ScenarioError(name, f"{getattr(self, name)} is not a fraction; take 0 to 1")
+        if self.tcp and (self.duplication or self.reordering):
+            raise ScenarioError("tcp", "TCP neither duplicates nor reorders messages; set both to 0")
         if self.latency is not None:
             require_distribution("latency", self.latency)
         require_distribution("late", self.late)

@@ -91,7 +91,7 @@ class World:
         """All events: ``trace.hash`` is their hash, and ``trace.lines()`` returns the last ones as text."""
         self.counts: Counter[str] = self.trace.counts
         """Counters of network and process events."""
-        self.network: Network = Network(self.rng, latency, self.counts)
+        self.network: Network = Network(self.rng, latency, self.counts, self._scheduler)
         self.invariants: Invariants = Invariants(
             self.trace.fail, self._population.existed, self._population.has_quorum, canary
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 
 from rapid.overlay.member import Endpoint
@@ -270,6 +271,9 @@ class Executor:
         network, scheduler = self._network, self._scheduler
         now = scheduler.now
         if network.plain or network.connects(process.host, host, now):
+            if network.is_stream(process, host):
+                network.stream(process, host, partial(self.deliver, host, message, process))
+                return
             for at in network.arrivals(process, host, now):
                 scheduler.at(at, self.deliver, host, message, process)
             return
@@ -285,6 +289,9 @@ class Executor:
         target = self._population.processes[reply.token]
         if not target.alive:
             self._counts["replies_to_dead_process"] += 1
+            return
+        if self._network.is_stream(process, target.host):
+            self._network.stream(process, target.host, partial(self._accept, target, reply.message, process))
             return
         for at in self._network.arrivals(process, target.host, self._scheduler.now):
             self._scheduler.at(at, self._accept, target, reply.message, process)

@@ -3,11 +3,32 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from random import Random
 
 from rapid.simulation.engine.process import Host, Process
+from rapid.simulation.engine.scheduler import Scheduler
 from rapid.simulation.links import HEALTHY, Distribution, Link, require_distribution
+
+RETRANSMISSION_TIMEOUT = 0.204
+"""Linux's shortest retransmission timeout, in seconds. It doubles until an acknowledgement arrives."""
+STALL_LIMIT = 10.0
+"""Seconds without progress after which the transport's keepalive replaces a connection."""
+
+Delivery = Callable[[], object]
+
+
+class _Stall:
+    """A TCP connection whose oldest packet is not acknowledged."""
+
+    __slots__ = ("packet", "since", "timeout", "waiting")
+
+    def __init__(self, packet: list[Delivery], now: float) -> None:
+        self.packet = packet
+        """The messages in that packet; none once it has arrived."""
+        self.waiting: list[Delivery] = []
+        self.since = now
+        self.timeout = RETRANSMISSION_TIMEOUT
 
 
 class Network:
@@ -17,7 +38,11 @@ class Network:
     receiver, all links. A partition takes precedence over all of them.
     """
 
-    def __init__(self, rng: Random, latency: Distribution, counts: Counter[str]) -> None:
+    def __init__(
+        self, rng: Random, latency: Distribution, counts: Counter[str], scheduler: Scheduler
+    ) -> None:
+        self._scheduler = scheduler
+        self._stalls: dict[tuple[Process, Host], _Stall] = {}
         self._rng = rng
         require_distribution("latency", latency)
         self._latency = latency
@@ -113,6 +138,49 @@ class Network:
             self._counts["messages_duplicated"] += 1
             found.append(at + link.late.sample(rng))
         return found
+
+    def is_stream(self, sender: Process, target: Host) -> bool:
+        """Return whether a message must go through :meth:`stream`. A stall outlasts the link's condition."""
+        if self._stalls and (sender, target) in self._stalls:
+            return True
+        link = None if self.plain else self.between(sender.host, target, self._scheduler.now)
+        return link is not None and link.tcp
+
+    def stream(self, sender: Process, target: Host, deliver: Delivery) -> None:
+        """Send a message as TCP does, and call ``deliver`` when it arrives; see :attr:`Link.tcp`."""
+        if (stall := self._stalls.get((sender, target))) is not None:
+            stall.waiting.append(deliver)
+        else:
+            self._transmit(sender, target, _Stall([deliver], self._scheduler.now))
+
+    def _transmit(self, sender: Process, target: Host, stall: _Stall) -> None:
+        """Send the oldest packet of a connection, and the waiting messages once it is acknowledged."""
+        now = self._scheduler.now
+        self._stalls.pop((sender, target), None)
+        if not sender.alive:
+            return
+        if (link := self._carrier(sender.host, target)) is not None:
+            at = self._in_order(sender, target, now + (link.latency or self._latency).sample(self._rng))
+            for deliver in stall.packet:
+                self._scheduler.at(at, deliver)
+            stall.packet = []
+            # an answer repeats the acknowledgement; benchmarks/tcp_loss.py compares this with the kernel
+            if self._carrier(target, sender.host) or self._carrier(target, sender.host):
+                if stall.waiting:
+                    self._transmit(sender, target, _Stall(stall.waiting, now))
+                return
+        if now >= stall.since + STALL_LIMIT:
+            self._counts["messages_lost"] += len(stall.packet) + len(stall.waiting)
+            return
+        self._counts["packets_retransmitted"] += 1
+        self._stalls[sender, target] = stall
+        self._scheduler.after(stall.timeout, self._transmit, sender, target, stall)
+        stall.timeout *= 2
+
+    def _carrier(self, source: Host, target: Host) -> Link | None:
+        """Return the link that carries a packet now, or None if the packet is lost."""
+        link = self.between(source, target, self._scheduler.now)
+        return None if link is None or (link.loss and self._rng.random() < link.loss) else link
 
     def _in_order(self, sender: Process, target: Host, at: float) -> float:
         """Return the arrival time of a message, delayed so that it does not overtake the previous one."""

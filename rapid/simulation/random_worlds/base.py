@@ -37,6 +37,8 @@ class RandomWorld(ABC):
         self.seed = seed
         self.rng = Random(f"{seed}/{self.stream}")
         self.faults: Counter[str] = Counter()
+        self.tcp = Random(f"{seed}/tcp").random() < 0.5
+        """Whether lossy links lose the packets of a TCP connection, instead of messages."""
         self.prepare(make_node, canary)
         EndNotifications(self.world)
         rng = Random(f"{seed}/exclusive work")

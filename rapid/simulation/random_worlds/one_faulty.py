@@ -144,7 +144,12 @@ class OneFaulty(RandomWorld):
         rng, now = self.rng, self.world.now
         flap = Flap(rng.uniform(2.0, 20.0), rng.uniform(2.0, 20.0), now)
         return rng.choice(
-            (BLACK_HOLE, BLACK_HOLE, Link(loss=rng.uniform(0.5, 0.95)), Link(loss=1.0, flap=flap))
+            (
+                BLACK_HOLE,
+                BLACK_HOLE,
+                Link(loss=rng.uniform(0.5, 0.95), tcp=self.tcp),
+                Link(loss=1.0, flap=flap),
+            )
         )
 
     def one_link(self) -> None:

@@ -48,6 +48,7 @@ PATHS = (
     "merges",
     "snapshots_installed",
     "connections_not_opened",
+    "packets_retransmitted",
     "health_checks",
     "messages_injected",
 )
@@ -221,6 +222,10 @@ class RandomFaults(RandomWorld):
     def rate(self) -> float:
         return self.rng.choice((0.01, 0.1, 0.3, 0.8))
 
+    def lossy(self) -> Link:
+        """Return a link that loses messages, or in half of the worlds the packets of a TCP connection."""
+        return Link(loss=self.rate(), tcp=self.tcp)
+
     def spare(self) -> list[Endpoint]:
         """Return running members in random order, as many as can fail while every view keeps its majority."""
         world = self.world
@@ -328,9 +333,9 @@ FAULTS: dict[str, Callable[[RandomFaults], None]] = {
     "pause": lambda s: s.world.pause(s.running(), s.rng.choice((0.3, 2.0, 5.0, 10.0, 20.0))),
     "slow": lambda s: s.world.slow(s.sample_running(), s.rng.choice((0.001, 0.02))),
     "drift": lambda s: s.world.drift(s.sample_running(), s.rng.uniform(0.95, 1.05)),
-    "loss": lambda s: s.world.link(ANY, ANY, Link(loss=s.rate())),
-    "ingress loss": lambda s: s.world.link(ANY, s.sample_running(), Link(loss=s.rate())),
-    "egress loss": lambda s: s.world.link(s.sample_running(), ANY, Link(loss=s.rate())),
+    "loss": lambda s: s.world.link(ANY, ANY, s.lossy()),
+    "ingress loss": lambda s: s.world.link(ANY, s.sample_running(), s.lossy()),
+    "egress loss": lambda s: s.world.link(s.sample_running(), ANY, s.lossy()),
     "one-way black hole": lambda s: s.world.black_hole(*s.pair(), both=False),
     "two-way black hole": lambda s: s.world.black_hole(*s.pair()),
     "isolation": lambda s: s.world.isolate(s.sample_running(0.3)),
