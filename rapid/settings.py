@@ -77,11 +77,11 @@ class Settings:
     classic rounds and delays agreement when the first coordinators have failed."""
     reinforcement_timeout: float = 3.0
     """Seconds that a subject may stay between ``l`` and ``h`` reports before its other observers report it
-    too. A shorter timeout settles such a subject sooner, on less evidence."""
+    too, or object in a noisy network. A shorter timeout settles such a subject sooner, on less evidence."""
     report_lifetime: float = 60.0
-    """Seconds that a subject must have answered again before its observer withdraws the report of a failure,
-    unless the subject is about to be removed. A shorter time forgets faults that are over sooner; it must be
-    at least three times ``reinforcement_timeout``."""
+    """Seconds that the report of a failure stands at most while the failure detector no longer confirms it,
+    unless the subject is about to be removed. Three answers in a row end it sooner, so this matters only for
+    a subject that keeps missing single probes. It must be at least three times ``reinforcement_timeout``."""
     quorum_timeout: float = 10.0
     """Seconds without agreement on a proposed change after which the member reports a lost quorum. It also
     does so when most of its subjects have been silent for as long, unless enough others answer. A shorter

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from math import inf
 
 from rapid.detection.alert import Alert, Status
@@ -84,7 +85,12 @@ class CutDetector:
         """The joiners reported on ``l`` rings or more."""
         self._inferring = False
         """Whether the last call of :meth:`_infer` produced an implicit alert."""
-        self._newly_unstable: list[SubjectReports] = []
+        self._newly_unstable: list[Process] = []
+        self._inherited: dict[Process, SubjectReports] = {}
+        """The members' reports in earlier epochs with the same members, for the verdicts on them."""
+        self._updates: dict[Process, None] = {}
+        self.is_hurried = False
+        """Whether updates and writes no longer wait for anything; see :meth:`hurry`."""
         self._reported: dict[Endpoint, int] = {}
         """The number of rings on which each member is reported as failed, without inferred reports."""
         self._unreached: dict[Process, None] = {}
@@ -98,6 +104,15 @@ class CutDetector:
         self._building: Computation[Cut | None] | None = None
         self.implicit: int = 0
         """How many ring reports were inferred instead of received."""
+
+    def inherit(self, previous: CutDetector) -> None:
+        """Keep the verdicts of the previous epoch, which had the same members. Observers report anew."""
+        members = {process: reports for process, reports in previous._subjects.items() if reports.removes}
+        self._inherited = {
+            process: reports
+            for process, reports in (previous._inherited | members).items()
+            if reports.suppressed or reports.dismissed or reports.expired
+        }
 
     def expects(self, endpoint: Endpoint) -> bool:
         """Return whether a joiner at this address was reported."""
@@ -170,6 +185,11 @@ class CutDetector:
             reports = self._subjects[process] = SubjectReports(
                 subject, status, self._ring_observers(subject.endpoint, status is UP)
             )
+            if status is UPDATED:
+                self._updates[process] = None
+            elif (earlier := self._inherited.pop(process, None)) is not None:
+                reports.suppressed, reports.dismissed = earlier.suppressed, earlier.dismissed
+                reports.expired = earlier.expired
         new = reports.new_rings(alert)
         if not new:
             return None
@@ -223,7 +243,14 @@ class CutDetector:
     def is_unstable(self, reports: SubjectReports) -> bool:
         return self._key_of(reports) in self._unstable
 
-    def take_unstable(self) -> list[SubjectReports]:
+    def undecided(self, process: Process) -> SubjectReports | None:
+        """Return the reports of a subject that is reported on ``l`` rings or more, but not on ``h``."""
+        reports = self._subjects.get(process)
+        if reports is None or (process in self._stable and not reports.expired):
+            return None
+        return reports if reports.covered.bit_count() >= self._l else None
+
+    def take_unstable(self) -> list[Process]:
         """Return the subjects that became unstable since the last call, and clear that list."""
         newly_unstable, self._newly_unstable = self._newly_unstable, []
         return newly_unstable
@@ -237,6 +264,50 @@ class CutDetector:
         """
         reports.expired = self._changed = True
         self._classify(self._key_of(reports), reports)
+
+    def dismiss(self, reports: SubjectReports) -> None:
+        """Let an unstable member stay and stop blocking proposals. At ``h`` reports it is still removed."""
+        reports.dismissed = self._changed = True
+        self._classify(self._key_of(reports), reports)
+
+    def acquit(self, process: Process) -> None:
+        """Forget that a member has expired or was dismissed, so that later reports start anew."""
+        self._inherited.pop(process, None)
+        reports = self._subjects.get(process)
+        if reports is not None and reports.removes and (reports.expired or reports.dismissed):
+            reports.expired = reports.dismissed = False
+            self._changed = True
+            self._classify(process, reports)
+
+    def is_opposed(self, reports: SubjectReports) -> bool:
+        """Return whether observers on ``l`` rings say that the member answers them.
+
+        An observer may have failed since, so it does not count once it is past the low watermark itself.
+        """
+        withdrawn = reports.reported & ~reports.down
+        for observer, held in reports.observers.items():
+            if self._reported.get(observer, 0) >= self._l:
+                withdrawn &= ~held
+        return withdrawn.bit_count() >= self._l and not self._has_witnesses(reports)
+
+    def hurry(self) -> None:
+        """Let updates and writes pass the unstable subjects, and take each update on a single report.
+
+        A member asks for its update itself, so further reports only serve to align the proposals.
+        """
+        self.is_hurried = self._changed = True
+        for process in self._updates:
+            self._classify(process, self._subjects[process])
+
+    @property
+    def has_routine_changes(self) -> bool:
+        """Whether there are updates or writes, which change no member."""
+        return bool(self._updates or self.writes)
+
+    @property
+    def concerns_members(self) -> bool:
+        """Whether any report is about a join or a removal."""
+        return len(self._subjects) > len(self._updates)
 
     def has_multiple_reporters(self, reports: SubjectReports) -> bool:
         """Return whether more than one observer reports the subject, or all of its observers do.
@@ -334,10 +405,13 @@ class CutDetector:
                 self._changed = False
                 if self._suspects or self._inferring:
                     self._infer()
-                if self._is_blocked() or not (self._stable or self.writes):
+                ready = self._stable
+                if is_blocked := self._is_blocked():
+                    ready = self._updates
+                if (is_blocked and not self.is_hurried) or not (ready or self.writes):
                     self._proposal = None
                     break
-                self._building = Computation(self._build_proposal())
+                self._building = Computation(self._build_proposal(ready))
             if not self._building.advance():
                 return None
             self._proposal, self._building = self._building.result, None
@@ -345,9 +419,9 @@ class CutDetector:
                 break
         return self._proposal
 
-    def _build_proposal(self) -> Work[Cut | None]:
-        """Build the cut from the stable subjects and writes. Only the first step reads the reports."""
-        subjects = list(map(self._subjects.__getitem__, self._stable))
+    def _build_proposal(self, ready: Iterable[Process]) -> Work[Cut | None]:
+        """Build the cut from these subjects and the writes. Only the first step reads the reports."""
+        subjects = list(map(self._subjects.__getitem__, ready))
         writes, doubtful = self._configuration.values.select(self.writes), self.reported
         removed = [
             Removal(t.subject.endpoint, t.subject.node_id, 2 * t.leaving.bit_count() > t.rings.bit_count())
@@ -461,7 +535,8 @@ class CutDetector:
             past_low.pop(process, None)
             reports.inferred = 0
         count, sure = reports.covered.bit_count(), self.has_multiple_reporters(reports)
-        if (count >= self._h and sure) or (reports.expired and reports.removes):
+        has_failed = reports.expired and reports.removes and count >= self._l
+        if (count >= self._h and sure) or has_failed or (self.is_hurried and reports.change is UPDATED):
             self._unstable.pop(process, None)
             self._stable[process] = None
             if reports.removes:
@@ -469,11 +544,12 @@ class CutDetector:
             return
         self._stable.pop(process, None)
         self._removable.pop(process, None)
-        if reports.expired or count < self._l or (reports.suppressed and not self.is_actionable(reports)):
+        is_settled = reports.expired or reports.dismissed
+        if is_settled or count < self._l or (reports.suppressed and not self.is_actionable(reports)):
             self._unstable.pop(process, None)
         elif process not in self._unstable:
             self._unstable[process] = None
-            self._newly_unstable.append(reports)
+            self._newly_unstable.append(process)
 
     def _infer(self) -> None:
         """Add implicit alerts: an edge counts as reported when both of its ends are past the low watermark.

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from rapid.detection.alert import AlertReason
 from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
+from rapid.detection.link_quality import LinkQuality
 from rapid.detection.subject_reports import ring_bits
 from rapid.detection.timer_lag import TimerLag
 from rapid.overlay.configuration import Configuration
@@ -50,7 +51,6 @@ class Edge:
         "at",
         "failed_by",
         "misses_allowed",
-        "healthy_since",
         "failure_detector",
         "late",
         "outcomes",
@@ -91,8 +91,6 @@ class Edge:
         """The application's health check for this probe has passed, or there is none."""
         self.replaced = False
         """Another process answers at the subject's address, so the subject itself has ended."""
-        self.healthy_since = -inf
-        """When the failure detector last changed its verdict from faulty to healthy."""
         self.failed_by = AlertReason.UNSTATED
         """The reason of the last failed probe."""
 
@@ -112,10 +110,7 @@ class Edge:
 
     def record(self, answered: bool, now: float, interval: float) -> None:
         """Record an outcome, at the time of the edge's own clock; see :class:`FailureDetector`."""
-        faulty = self.failure_detector.faulty
         self.failure_detector.record(answered, self.outcomes * interval + min(now - self.sent_at, interval))
-        if faulty and not self.failure_detector.faulty:
-            self.healthy_since = now
         self.outcomes += 1
 
 
@@ -132,7 +127,7 @@ class CheckSubject(NamedTuple):
 
 
 class Faulty(NamedTuple):
-    """The failure detector finds this edge faulty, now or still."""
+    """The failure detector finds this edge faulty, now or still, and it is worse than the other edges."""
 
     edge: Edge
 
@@ -162,6 +157,7 @@ class Monitor:
       well, and the probe succeeds only when both succeed in time.
     - A refused connection means that the process has ended. The edge is then probed every ``probe_retry``
       seconds until the failure detector decides.
+    - A faulty edge is reported only if it is worse than the others; see :class:`LinkQuality`.
     - When most subjects answer late, the machine or the network is overloaded. That counts as lag, which
       lengthens the timeouts and skips probes.
     - When this process was suspended itself, the outcomes of that time are discarded, and ``stats`` counts a
@@ -177,6 +173,7 @@ class Monitor:
         checks: bool = False,
         stats: Counter[str] | None = None,
         lag: TimerLag | None = None,
+        links: LinkQuality | None = None,
         tick_origin: float | None = None,
     ) -> None:
         self._settings = settings
@@ -184,6 +181,7 @@ class Monitor:
         self._checks = checks
         self._stats = Counter[str]() if stats is None else stats
         self._lag = TimerLag(settings.probe_timeout) if lag is None else lag
+        self._links = LinkQuality(settings.probe_interval) if links is None else links
         self._steps: list[Step] = []
         """The steps produced so far by the current input, in order."""
         self._heap: list[tuple[float, int, Edge]] = []
@@ -205,11 +203,6 @@ class Monitor:
     @property
     def due(self) -> float:
         return self._heap[0][0] if self._heap else inf
-
-    @property
-    def healthy_since(self) -> dict[Endpoint, float]:
-        """The subjects that are not found faulty now, and since when."""
-        return {endpoint: edge.healthy_since for endpoint, edge in self.edges.items() if not edge.faulty}
 
     def configure(
         self,
@@ -242,6 +235,8 @@ class Monitor:
                 edge = Edge(subject, rings, self._make_failure_detector(), self._next_tick(now + rest))
             edge.subject, edge.rings = subject, rings  # it may have been updated
             edges[endpoint] = edge
+        kept = {endpoint for endpoint, edge in edges.items() if self.edges.get(endpoint) is edge}
+        self._links.watch(kept, edges.keys() - kept)
         self.edges = edges
         self._rebuild_heap()
 
@@ -255,11 +250,11 @@ class Monitor:
     def stop(self) -> None:
         self.edges = {}
         self._heap = []
+        self._links.watch((), ())
 
-    @property
-    def faulty(self) -> Sequence[Step]:
+    def faulty(self, now: float) -> Sequence[Step]:
         """A step for each edge that is faulty now."""
-        return [Faulty(edge) for edge in self.edges.values() if edge.faulty]
+        return [Faulty(edge) for edge in self.edges.values() if self._is_reportable(edge, now)]
 
     def wake(self, now: float, *, changing: bool = False, collecting: bool = False) -> Sequence[Step]:
         """Advance every edge that is due.
@@ -281,6 +276,9 @@ class Monitor:
         """Handle a probe acknowledgement from the process ``node_id`` at this endpoint."""
         self._discard_if_stalled(now)
         self._measure_delay(endpoint, sequence, now)
+        edge = self.edges.get(endpoint)
+        if edge is not None and node_id == edge.subject.node_id and not edge.misses_allowed:
+            self._links.heard(endpoint, now, resent=edge.phase == PROBED_TWICE and not edge.acked)
         edge = self._waiting_edge(endpoint, sequence)
         if edge is None:
             return NOTHING
@@ -319,7 +317,7 @@ class Monitor:
             self._change_expected_until = now + self._settings.probe_interval
         if edge.phase != IDLE:
             self._fail(edge, AlertReason.REFUSED, now)
-        elif not edge.faulty:
+        elif not self._is_reportable(edge, now):
             self.probe_soon(endpoint, now)
         return self._take_steps()
 
@@ -332,6 +330,9 @@ class Monitor:
             at = max(now, edge.sent_at + self._settings.probe_retry)
             if at < edge.at:
                 self._idle_until(edge, at)
+
+    def _is_reportable(self, edge: Edge, now: float) -> bool:
+        return edge.faulty and (edge.replaced or self._links.is_worse(edge.subject.endpoint, now))
 
     def _measure_delay(self, endpoint: Endpoint, sequence: int, now: float) -> None:
         """Count it as lag when most subjects answer late. Timers alone understate a machine's overload."""
@@ -401,6 +402,7 @@ class Monitor:
         edge.streak += 1
         interval = self._settings.probe_interval
         edge.record(True, now, interval)
+        self._links.record(edge.subject.endpoint, True)
         skipped = self._skipped_probes(now)
         # probe all stable subjects in the same intervals, so that the process wakes less often
         every = 2 if edge.streak >= STABLE_AFTER and not skipped else 1
@@ -424,16 +426,19 @@ class Monitor:
         if refused or not edge.misses_allowed:
             edge.failed_by = reason
             edge.record(False, now, settings.probe_interval)
+            unhealthy = reason is AlertReason.UNHEALTHY
+            self._links.record(edge.subject.endpoint, answered=unhealthy, healthy=not unhealthy)
         else:
             edge.misses_allowed -= 1
-        if refused and not edge.faulty:
+        is_reportable = self._is_reportable(edge, now)
+        if refused and not is_reportable:
             until = edge.sent_at + settings.probe_retry
         elif stable and reason is AlertReason.SILENT:
             until = now
         else:
             until = edge.sent_at + settings.probe_interval
         self._idle_until(edge, max(now, until))
-        if edge.faulty:
+        if is_reportable:
             self._steps.append(Faulty(edge))
 
     def _answer_timeout(self, now: float) -> float:

@@ -21,6 +21,7 @@ class SubjectReports:
 
     __slots__ = (
         "suppressed",
+        "dismissed",
         "down",
         "expired",
         "change",
@@ -55,6 +56,7 @@ class SubjectReports:
         self.inferred: int = 0
         self.expired: bool = False
         self.suppressed: bool = False
+        self.dismissed: bool = False
 
     @property
     def rings(self) -> int:

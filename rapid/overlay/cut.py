@@ -106,6 +106,11 @@ class Cut:
     def size(self) -> int:
         return len(self.removed) + len(self.joined) + len(self.updated) + len(self.writes)
 
+    @property
+    def is_routine(self) -> bool:
+        """Whether the cut has updates or writes, and neither adds nor removes a member."""
+        return bool(self.updated or self.writes) and not (self.removed or self.joined)
+
 
 def described(member: Member) -> bytes:
     """Encode a member for hashing. The encoding is unambiguous, also for a sequence of members."""

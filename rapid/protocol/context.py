@@ -10,6 +10,7 @@ from math import inf
 from random import Random
 
 from rapid.detection.cut_detector import CutDetector
+from rapid.detection.link_quality import LinkQuality
 from rapid.detection.timer_lag import TimerLag
 from rapid.errors import MetadataError
 from rapid.overlay.configuration import Configuration
@@ -79,6 +80,7 @@ class Context:
         self.started_alone = False
         """Whether this process was started without seeds, and is one for the others."""
         self.lag: TimerLag = TimerLag(settings.probe_timeout)
+        self.links: LinkQuality = LinkQuality(settings.probe_interval)
         self.lineage: Lineage = Lineage()
         self.hold: Hold = Hold(settings, self.outbox)
         self.lease: OwnLease = OwnLease(me, settings.lease, rng)

@@ -95,9 +95,7 @@ class Membership:
     @property
     def due(self) -> float:
         """The next time at which this state has something to do."""
-        due, review = self.epoch.due, self.epoch.review_due
-        if review < due:
-            due = review
+        due = self.epoch.due
         if self.announce_leave_at < due:
             due = self.announce_leave_at
         if self.move is not None and self.move.due < due:

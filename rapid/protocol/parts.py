@@ -46,6 +46,7 @@ class Parts:
             checks=options.checks,
             stats=context.stats,
             lag=context.lag,
+            links=context.links,
             tick_origin=options.tick_origin,
         )
         self.join_handler = JoinHandler(context, self.monitor, checks=options.checks)

@@ -240,10 +240,11 @@ def install(
         return
     if cut is not None and not cut.size:
         parts.monitor.stop()  # an epoch reset discards the outcomes of probes as well
-    awaits_majority = state.epoch.awaits_majority
-    state.epoch = Epoch(context, configuration, now, context.options.alerted)
-    if awaits_majority:  # the members that have sent this configuration may have been restarted as well
+    previous, state.epoch = state.epoch, Epoch(context, configuration, now, context.options.alerted)
+    if previous.awaits_majority:  # the members that have sent this configuration may have restarted as well
         state.epoch.await_majority(now)
+    if cut is not None and cut.is_routine:
+        state.epoch.inherit(previous, now)
     begin_epoch(parts, state, before, cut, now)
 
 
@@ -271,7 +272,7 @@ def begin_epoch(
     parts.monitor.configure(mine, context.me, now, mine.size if cut is None else len(cut.joined), compared)
     parts.search.schedule(now)
     parts.join_handler.enter(None if joined else before, epoch, cut, now)
-    state.follow(parts.monitor.faulty, now)
+    state.follow(parts.monitor.faulty(now), now)
     if state.leave is not None and mine.is_single:  # all others have left before, and none is left to agree
         close(parts, Left(agreed=True), now)
         return

@@ -12,7 +12,6 @@ import pytest
 
 from rapid.detection.alert import AlertReason
 from rapid.detection.failure_detector import (
-    ConsecutiveDetector,
     FailureDetectorFactory,
     PhiAccrualDetector,
     WindowedDetector,
@@ -110,22 +109,6 @@ def test_an_edge_holds_the_rings_on_which_its_subject_is_observed() -> None:
     assert right(larger)
 
 
-def test_a_healthy_subject_has_the_time_since_when_it_is_healthy() -> None:
-    bench = Bench(make_failure_detector=ConsecutiveDetector(2))
-    assert bench.monitor.healthy_since == dict.fromkeys(bench.subjects, -inf)
-    bench.run(10.0)
-    assert bench.monitor.healthy_since == dict.fromkeys(bench.subjects, -inf), "it was always well"
-    bench.subjects[bench.one].silent_from = bench.now
-    bench.until_verdict(bench.one)
-    assert bench.monitor.healthy_since == dict.fromkeys(bench.subjects.keys() - {bench.one}, -inf)
-    bench.subjects[bench.one].silent_from = inf
-    bench.until(lambda: not bench.edge(bench.one).faulty)
-    answered = bench.edge(bench.one).sent_at + RTT
-    bench.run(10.0)
-    assert bench.monitor.healthy_since.pop(bench.one) == pytest.approx(answered)
-    assert set(bench.monitor.healthy_since.values()) == {-inf, bench.edge(bench.one).healthy_since}
-
-
 def test_a_stopped_monitor_probes_nobody() -> None:
     bench = Bench()
     bench.run(5.0)
@@ -133,7 +116,7 @@ def test_a_stopped_monitor_probes_nobody() -> None:
     bench.monitor.stop()
     assert (bench.monitor.edges, bench.monitor.due) == ({}, inf)
     assert not bench.monitor.wake(bench.now + 10.0)
-    assert not bench.monitor.faulty
+    assert not bench.monitor.faulty(bench.now)
     assert not bench.monitor.refused(bench.one, bench.now)
     assert (len(bench.probes), bench.verdicts) == (sent, {})
 
@@ -376,7 +359,7 @@ def test_an_edge_keeps_its_history_across_configurations_and_a_new_process_has_n
     kept = bench.edge(bench.one)
     bench.verdicts.clear()
     bench.monitor.configure(bench.configuration, at(0), bench.now)
-    bench.follow(bench.monitor.faulty)
+    bench.follow(bench.monitor.faulty(bench.now))
     assert bench.edge(bench.one) is kept
     assert list(bench.verdicts) == [bench.one]
     restarted = Member(bench.one, NodeId(b"r" * 16))

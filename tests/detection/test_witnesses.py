@@ -192,7 +192,8 @@ def test_an_expired_subject_is_removed_with_the_next_proposal() -> None:
     subject = view.members[0]
     detector.add(Alert(None, subject, Status.DOWN, 0b11111))
     assert detector.propose() is None
-    [reports] = detector.take_unstable()
+    [reports] = detector.unstable
+    assert detector.take_unstable() == [(subject.endpoint, subject.node_id)]
     assert detector.take_unstable() == []
     assert not detector.is_stable(subject)
     detector.expire(reports)

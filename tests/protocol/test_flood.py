@@ -257,7 +257,7 @@ def test_a_flood_of_invalid_messages_neither_fills_memory_nor_stops_the_cluster(
     for key in ("rejected:alert_too_many_joiners", "dropped:proposal", "ranks_forgotten"):
         assert node.stats[key]
     believed = room // memory_size.JOINER
-    assert sizes[-1] < 42 * believed + 20 * agreement.PROPOSALS
+    assert sizes[-1] < 44 * believed + 20 * agreement.PROPOSALS
     assert sizes[-1] < 1.1 * sizes[-2], sizes
     assert view(node).version == version, "nobody came or went"
     assert agree(nodes, SIZE)

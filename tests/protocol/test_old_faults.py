@@ -75,8 +75,7 @@ def test_three_faults_within_a_minute_add_up() -> None:
 
 def test_the_check_finds_reports_that_are_never_withdrawn(monkeypatch: pytest.MonkeyPatch) -> None:
     """The planted bug: reports stand as long as their configuration."""
-    monkeypatch.setattr(Epoch, "review", lambda epoch, healthy_since, now: None)
-    monkeypatch.setattr(Epoch, "review_due", float("inf"))
+    monkeypatch.setattr(Epoch, "_review", lambda epoch, subject, now: None)
     world, members = stable_cluster(SIZE, 1)
     subject, before = members[9], version(world, members[0])
     for observer in lone_observers(world, members[0], subject, 3):

@@ -219,20 +219,20 @@ def test_4_2_an_alert_counts_only_from_the_observer_of_its_edge() -> None:
     assert all(detector.problem(alert._replace(observer=other)) for other in others)
 
 
-def test_4_2_an_alert_stands_though_its_subject_answers_again() -> None:
-    """An observer does not take an alert back: faults of single edges one after another add up.
-
-    Here it does so in the end, once the subject has answered for ``report_lifetime``, which is longer.
-    """
+def test_4_2_an_alert_ends_when_its_subject_answers_again() -> None:
+    """In the paper an alert is irrevocable, so past faults add up. Here only concurrent ones do."""
     world, members = cluster(20)
     subject = members[9]
     observers = view_of(world, members[0]).observers(subject)
-    for observer in [observer for observer in observers if observers.count(observer) == 1][:L]:
-        assert removed(world, members) == set()
+    lone = [observer for observer in observers if observers.count(observer) == 1][:L]
+    for observer in lone:
         world.black_hole(observer, subject)
         world.run(8.0)
         world.heal()
         world.run(12.0)
+    assert removed(world, members) == set()
+    world.black_hole(lone, subject)
+    world.run(12.0)
     assert removed(world, members) == {subject}
 
 

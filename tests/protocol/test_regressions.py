@@ -59,7 +59,7 @@ def test_members_that_were_all_cut_off_for_a_while_stay(size: int) -> None:
     world.expect_agreement(10.0)
     assert view_of(world, world.hosts[0].endpoint).members == members
     assert not any(isinstance(event, Evicted) for life in world.live for _, event in life.events)
-    if size > 2:  # of two, the rings that one holds of the other are enough to blame it at once
+    if size > 3:  # among fewer, the reports are withdrawn before they make a cut
         afresh = any(seen.cut is not None and not seen.cut.size for seen in world.live[0].views)
         assert afresh, "nobody began afresh"
 

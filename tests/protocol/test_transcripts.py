@@ -81,7 +81,7 @@ def join_through_a_relay() -> Recording:
 
 def one_way_link() -> Recording:
     """Nothing that m1 sends reaches m2, for ten seconds. Each of the two finds the other one silent and
-    reports it; nobody else does, so no view follows. A minute after the link is whole again both withdraw
+    reports it; nobody else does, so no view follows. Soon after the link is whole again both withdraw
     their reports."""
     recording = Recording(5, 0)
     world, (_, sender, receiver, *_) = recording.world, recording.members

@@ -6,7 +6,6 @@ Each function breaks one rule, in every process, until ``plant`` is undone: see 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import inf
 from typing import Any
 
 import pytest
@@ -65,7 +64,7 @@ def inferred_reports_count_as_observers(plant: pytest.MonkeyPatch) -> None:
 
 def reports_are_never_withdrawn(plant: pytest.MonkeyPatch) -> None:
     """DOWN reports are never withdrawn, so that old faults add up with later ones."""
-    plant.setattr(Epoch, "review_due", property(lambda epoch: inf))
+    plant.setattr(Epoch, "_review", lambda epoch, subject, now: None)
 
 
 # -- processes that are left without a cluster

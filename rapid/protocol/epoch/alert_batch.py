@@ -25,14 +25,17 @@ class AlertBatch:
     def __len__(self) -> int:
         return len(self._alerts)
 
-    def add(self, alert: Alert, now: float) -> None:
-        """Add an alert, and restart the idle window that suits the batch."""
+    def add(self, alert: Alert, now: float, *, repeated: bool = False) -> None:
+        """Add an alert, and restart the idle window that suits the batch.
+
+        A ``repeated`` alert has waited in the previous epoch, and must not lose to an update again.
+        """
         self._alerts.append(alert)
         if len(self._alerts) == 1:
             self._first = now
         quiet = self._settings.batch_idle_window
         planned = alert.status in (Status.UP, Status.UPDATED, Status.LEAVING)
-        if len(self._alerts) == 1 and planned and now >= self._single_from:
+        if repeated or (len(self._alerts) == 1 and planned and now >= self._single_from):
             quiet = self._settings.join_idle_window
         self._extend(quiet, now)
 

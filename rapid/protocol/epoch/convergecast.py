@@ -64,6 +64,11 @@ class Convergecast:
     def is_active(self) -> bool:
         return self._gossip.divert is not None
 
+    @property
+    def follows(self) -> bool:
+        """Whether this member sees only a part of the alerts, and so leaves the proposal to the root."""
+        return self.is_active and find_root(self._configuration, self._detector.reported) != self._context.me
+
     def hold_proposal(self, now: float) -> float:
         """Return until when to wait for further alerts, after new ones have arrived; infinite for no wait.
 

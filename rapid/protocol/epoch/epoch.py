@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.consensus.statements import NO_RANK
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.cut_detector import WITNESSES, CutDetector
-from rapid.detection.subject_reports import ring_bits
+from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay import memory_size
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import CONVERGECAST_LEVEL, Endpoint, Member, NodeId
+from rapid.overlay.member import CONVERGECAST_LEVEL, LEVEL_0_3, Endpoint, Member, NodeId
 from rapid.overlay.steps import AT_ONCE, PAUSE
 from rapid.protocol.context import Context
 from rapid.protocol.epoch import audience
@@ -34,6 +34,10 @@ CROWDED_AFTER = 3600.0
 """Seconds after which an epoch is reset if joiners that were never admitted fill its memory budget."""
 VOTER_WAIT = 2
 """How many gossip intervals a voter waits for what members ask the other voters, before it proposes a cut."""
+ROUTINE_WAIT = 2
+"""How many ``batch_idle_window`` without a new alert an update or a write waits for unstable subjects."""
+OWN_MISSES = 2
+"""The probes that a subject must have missed for an observer in a noisy network to echo other reports."""
 NAMED_VOTERS = 20
 """How many silent voters a member without a quorum names."""
 OWN_JOINERS = 1 << 15
@@ -50,8 +54,9 @@ class Epoch:
     Alerts go to the cut detector. Its proposal goes to the agreement. New entries go out by gossip. Once
     ``decided`` is set, the node replaces the epoch with all its timers.
 
-    - An observer withdraws a report when its subject has answered again for ``report_lifetime`` and no cut
-      removes it.
+    - An observer withdraws a report as soon as its subject answers reliably again, unless a cut removes it.
+    - Updates and writes wait only briefly for unstable subjects. The evidence of failures survives their
+      views; see :meth:`inherit`.
     - An unstable joiner delays removals for ``batch_max_delay`` at most, because its observers may have
       failed.
     - When more members seem to have failed than a majority tolerates, the members agree on an epoch reset: a
@@ -100,14 +105,21 @@ class Epoch:
         """The alerts of a large batch that the cut detector has not received yet."""
         self._step_at = inf
         """When to continue with the backlog or with a large proposal."""
-        self._own = OwnReports(me, settings.report_lifetime)
-        self._reinforcement = Reinforcement(self.detector, settings.reinforcement_timeout, context.stats)
+        self._own = OwnReports(me)
+        self._is_current = configuration.level >= LEVEL_0_3
+        """Whether all members object to reports and hurry routine changes, so that they propose alike."""
+        is_noisy = context.links.is_noisy if self._is_current else None
+        self._reinforcement = Reinforcement(
+            self.detector, settings.reinforcement_timeout, context.stats, is_noisy
+        )
         self._quorum_check = QuorumCheck(context, configuration)
         surveys = self.votes and (configuration.voter_index(me) or 0) < WITNESSES
         if configuration.all_vote and configuration.size > WITNESSES:
             surveys = False  # members rarely lack observers there, and the probes burden busy machines
         self._survey = Survey(configuration, me, settings) if surveys else None
         self._expire_joiners_at = inf
+        self._routine_since = self._hurry_at = inf
+        """When the first update or write arrived, and when they stop waiting for unstable subjects."""
         self._crowded_after = now + CROWDED_AFTER
         self._propose_at = inf
         """The time until which this voter delays its proposal; see ``VOTER_WAIT``."""
@@ -116,6 +128,33 @@ class Epoch:
         self._offer_at = self._writes_from if context.writes else inf
         self._offers = 0
         self._writes_room = WRITES_ROOM
+
+    def inherit(self, previous: Epoch, now: float) -> None:
+        """Continue the failure detection of the previous epoch, whose cut has changed no member.
+
+        Each observer repeats its own reports at once, so they arrive before the next update is proposed.
+        Reports of others are not kept, since nobody could withdraw them. Timeouts and verdicts continue.
+        """
+        self.detector.inherit(previous.detector)
+        if self.votes:
+            self._reinforcement.inherit(previous._reinforcement, now + self._settings.batch_idle_window / 2)
+        for report in self._own.inherit(previous._own):
+            subject = report.subject
+            if report.rings:
+                self.alert(subject, Status.DOWN, report.rings, now, report.reason)
+                self._own.backdate(report)
+            elif report.objected and self._reinforcement.watches((subject.endpoint, subject.node_id)):
+                self.batch.add(self._own.withdraw(subject, report.objected), now)
+        survey = previous._survey
+        if survey is not None and self._survey is not None and survey.due < inf:
+            self._survey = survey
+            survey.carry_over(self.configuration)
+            for endpoint in survey.unreachable:
+                self._report_survey(endpoint, now)
+        if self.batch:
+            self._backlog += self.batch.take()
+            self._step(now)
+            self.gossip.flush(now)
 
     @property
     def due(self) -> float:
@@ -142,6 +181,8 @@ class Epoch:
             due = self._step_at
         if self._offer_at < due:
             due = self._offer_at
+        if self._hurry_at < due:
+            due = self._hurry_at
         return self._expire_joiners_at if self._expire_joiners_at < due else due
 
     @property
@@ -231,7 +272,7 @@ class Epoch:
                 # the check's random sync also resends a non-voter's reports
                 self._quorum_check.doubt(now)
                 self._flood(now)  # the root is likely to be out of reach as well
-        self.batch.add(alert, now)
+        self.batch.add(alert, now, repeated=own.is_repeated(alert))
 
     def admit(self, joiners: Sequence[Member], now: float) -> None:
         """Report verified joiners on all rings at once, so that every voter proposes all of them."""
@@ -240,21 +281,21 @@ class Epoch:
         self._backlog += (Alert(observer, joiner, Status.UP, rings) for joiner in joiners)
         self._step(now)
 
-    @property
-    def review_due(self) -> float:
-        """When to call :meth:`review`."""
-        return self._own.due
-
-    def review(self, healthy_since: Mapping[Endpoint, float], now: float) -> None:
-        """Withdraw this member's reports of subjects that have answered again for ``report_lifetime``.
+    def _review(self, subject: Endpoint, now: float) -> None:
+        """Withdraw this member's report of a subject that has answered, and is no longer worse than others.
 
         Otherwise past faults would add up with later ones, since in the paper an alert ends only with its
-        configuration (section 4.2). ``healthy_since`` has the subjects that answer now, and since when.
+        configuration (section 4.2).
         """
-        for subject in self._own.outlived(healthy_since, now):
-            if not self.agreement.proposals and not self.detector.is_stable(subject):
-                self._stats["reports_withdrawn"] += 1
-                self.batch.add(self._own.withdraw(subject), now)
+        report = self._own.standing(subject)
+        if report is None or report.reason is AlertReason.REPLACED:
+            return
+        if self._context.links.is_worse(subject, now) and now < report.at + self._settings.report_lifetime:
+            return
+        is_proposed = any(cut.removed or not cut.size for cut in self.agreement.proposals.values())
+        if not is_proposed and not self.detector.is_stable(report.subject):
+            self._stats["reports_withdrawn"] += 1
+            self.batch.add(self._own.withdraw(report.subject), now)
 
     def offer_writes(self, now: float) -> None:
         """Gossip this member's pending writes as soon as the epoch is old enough."""
@@ -290,6 +331,7 @@ class Epoch:
 
     def on_ack(self, peer: Endpoint, node_id: NodeId, now: float) -> None:
         """A process has answered a probe."""
+        self._review(peer, now)
         if self._survey is None or self._survey.due == inf:
             return
         member = self.configuration.member(peer)
@@ -330,6 +372,8 @@ class Epoch:
         if now >= self._propose_at:
             self._propose_at = inf
             self._evaluate(now)
+        if now >= self._hurry_at:
+            self._hurry(now)
         joiners = self._reinforce(now) if now >= self._reinforcement.due else ()
         if now >= self._expire_joiners_at:
             self._expire_blocking_joiners(now)
@@ -338,8 +382,7 @@ class Epoch:
         if self.decided is None:
             self._run_quorum_check(now)
             self._quorum_check.look(now)
-            if self._survey is not None:
-                self._advance_survey(self._survey, now)
+            self._advance_survey(now)
         if not self._backlog:  # the other voters would propose a part of it
             if self._convergecast is not None:
                 self._convergecast.wake(now)
@@ -380,9 +423,34 @@ class Epoch:
             self._stats[f"rejected:alert_{problem}"] += 1
         elif (new := self.detector.add(alert)) is not None:
             self.gossip.append(new, source, now)
+            self._await_routine_changes(now)
+            if source is not None and new.status in (Status.DOWN, Status.WITHDRAWN):
+                observers = self.configuration.observers(new.subject.endpoint)
+                if mine := ring_bits(observers, self._me) & new.rings:
+                    self._own.adopt(new, mine)
             if self._alerted is not None:
                 for report in self.detector.split_by_observer(new):
                     self._alerted(self.configuration, report)
+
+    def _await_routine_changes(self, now: float) -> None:
+        """Set the time at which updates and writes pass unstable subjects: when alerts have stopped."""
+        if not (self._is_current and self.votes and self.detector.has_routine_changes):
+            return
+        if not self.detector.is_hurried and self.agreement.proposal is None:
+            settings = self._settings
+            self._routine_since = min(self._routine_since, now)
+            quiet = now + ROUTINE_WAIT * settings.batch_idle_window
+            latest = self._routine_since + settings.batch_max_delay
+            self._hurry_at = min(quiet, latest) + self.gossip.lag_delay(now)
+
+    def _hurry(self, now: float) -> None:
+        """Propose the updates and writes without waiting for unstable subjects."""
+        if self._convergecast is not None and self._convergecast.follows:
+            self._hurry_at = now + self._settings.fast_round_timeout  # if the root fails, this phase ends
+            return
+        self._hurry_at = inf
+        self.detector.hurry()
+        self._evaluate(now)
 
     def _offer_writes(self, now: float) -> None:
         writes = self._context.writes.applicable(self.configuration)
@@ -416,6 +484,7 @@ class Epoch:
             self._propose_at = now + VOTER_WAIT * self._settings.gossip_interval
         self.detector.add_write(write)
         self.gossip.append(write, source, now)
+        self._await_routine_changes(now)
 
     def _evaluate(self, now: float) -> None:
         """Propose a cut when no subject is unstable; otherwise watch those that are."""
@@ -424,7 +493,8 @@ class Epoch:
         if self.agreement.proposal is None and self._propose_at == inf:
             self._propose(now)
         self._reinforcement.watch(now)
-        if self._survey is not None and self.agreement.proposal is None:
+        proposal = self.agreement.proposal
+        if self._survey is not None and (proposal is None or proposal.is_routine):
             self._survey.begin(self.detector.reported, now)
         elif self._survey is not None:
             self._survey.end()
@@ -437,6 +507,8 @@ class Epoch:
     def _propose(self, now: float) -> None:
         """Propose the detector's cut, or an epoch reset if stale joiners fill the memory budget."""
         inferred = self.detector.implicit
+        if self._hurry_at < inf and any(cut.is_routine for cut in self.agreement.proposals.values()):
+            self.detector.hurry()  # another voter has stopped waiting
         proposal = self.detector.propose_step()
         if self.detector.is_building:
             self._step_at = now + PAUSE
@@ -444,27 +516,41 @@ class Epoch:
             proposal = Cut.of()
         self._stats["implicit_alerts"] += self.detector.implicit - inferred
         if proposal is not None:
+            self._hurry_at = inf
             self._stats["epoch_resets_proposed"] += proposal.size == 0
             self._quorum_check.proposed(now)
             self.agreement.propose(proposal, now)
 
     def _reinforce(self, now: float) -> Sequence[Member]:
-        """Repeat the reports of subjects that were unstable for too long, on the rings that this member
-        observes.
+        """Echo the reports of subjects that were unstable for too long on this member's rings, or object.
 
         Joiners are returned instead: they are probed first.
         """
         joiners = []
         for reports in self._reinforcement.wake(now):
-            rings = ring_bits(reports.ring_observers, self._me) & ~reports.rings
-            if rings:
-                self._stats["reinforcements"] += 1
-                if reports.change is Status.UP:
-                    joiners.append(reports.subject)
-                else:
-                    self.alert(reports.subject, reports.change, rings, now, AlertReason.REINFORCED)
+            subject, rings = reports.subject, ring_bits(reports.ring_observers, self._me) & ~reports.rings
+            if not rings or (reports.removes and self._own.standing(subject.endpoint)):
+                continue
+            if self._objects(reports, now):
+                self._stats["objections"] += 1
+                self.batch.add(self._own.withdraw(subject, rings), now)
+                continue
+            self._stats["reinforcements"] += 1
+            if reports.change is Status.UP:
+                joiners.append(subject)
+                continue
+            if reports.removes:
+                self._context.links.distrust(subject.endpoint)
+            self.alert(subject, reports.change, rings, now, AlertReason.REINFORCED)
         self._evaluate(now)
         return joiners
+
+    def _objects(self, reports: SubjectReports, now: float) -> bool:
+        """Return whether the network explains the reports: it is noisy, and the subject is no worse here."""
+        links, subject = self._context.links, reports.subject.endpoint
+        if not self._is_current or not reports.removes or reports.leaving:
+            return False
+        return links.is_noisy(now, subject) and not links.is_worse(subject, now, OWN_MISSES)
 
     def _expire_blocking_joiners(self, now: float) -> None:
         """Stop waiting for unstable joiners, which delay removals; they join with a later view."""
@@ -475,9 +561,12 @@ class Epoch:
                 self.detector.expire(reports)
         self._evaluate(now)
 
-    def _advance_survey(self, survey: Survey, now: float) -> None:
+    def _advance_survey(self, now: float) -> None:
         """Advance the survey: send its probes, and report the members that stayed silent."""
-        probed, silent = survey.wake(self.detector, now)
+        survey = self._survey
+        if survey is None or now < survey.due:
+            return
+        probed, silent = survey.wake(self.detector, now, noisy=self._context.links.is_noisy(now))
         for member in probed:
             self._context.probe(member)
         for member in silent:

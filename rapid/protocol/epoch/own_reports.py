@@ -2,41 +2,50 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container
 from math import inf
 
-from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.alert import REVISION_LIMIT, Alert, AlertReason, Status
 from rapid.detection.subject_reports import process_of
 from rapid.overlay.member import Endpoint, Member, NodeId
 
-REVIEWS = 4
-"""The number of reviews per report lifetime. A withdrawal can be late by one review interval."""
-
 
 class Report:
-    """A DOWN report: its rings, the time, and its revision."""
+    """A DOWN report: its rings, the time and reason of its last repetition, and its revision."""
 
-    __slots__ = ("at", "revision", "rings")
+    __slots__ = ("at", "objected", "reason", "revision", "rings", "subject")
 
-    def __init__(self) -> None:
+    def __init__(self, subject: Member) -> None:
+        self.subject = subject
         self.at = -inf
+        self.reason = AlertReason.UNSTATED
         self.revision = 0
         self.rings = 0
+        self.objected = 0
+        """The rings on which this member objects to the reports of others instead."""
 
 
 class OwnReports:
-    """Makes this member's alerts, each once.
+    """Makes this member's alerts, each once. A DOWN report can be withdrawn and made again."""
 
-    A DOWN report is outdated when its subject has answered again for ``lifetime`` seconds. It is then
-    withdrawn, so that it does not add up with later faults. ``due`` is the next time to review the reports.
-    """
-
-    def __init__(self, me: Endpoint, lifetime: float) -> None:
+    def __init__(self, me: Endpoint) -> None:
         self._me = me
-        self._lifetime = lifetime
         self._irrevocable: dict[tuple[Endpoint, NodeId, Status], int] = {}
-        self._down: dict[Member, Report] = {}
-        self.due = inf
+        self._down: dict[Endpoint, Report] = {}
+        self._earlier: Container[tuple[Endpoint, NodeId, Status]] = ()
+
+    def inherit(self, previous: OwnReports) -> list[Report]:
+        """Follow an epoch with the same members, and return its reports of failures for repetition."""
+        self._earlier = previous._irrevocable
+        return list(previous._down.values())
+
+    def backdate(self, earlier: Report) -> None:
+        """Give a repeated report the time of the original, so that frequent views do not prolong it."""
+        self._down[earlier.subject.endpoint].at = earlier.at
+
+    def is_repeated(self, alert: Alert) -> bool:
+        """Return whether this joiner or leaver was reported in the previous epoch, in vain."""
+        return alert.status is not Status.UPDATED and (*process_of(alert), alert.status) in self._earlier
 
     def __len__(self) -> int:
         return len(self._irrevocable) + len(self._down)
@@ -59,12 +68,11 @@ class OwnReports:
         if status not in (Status.UP, Status.UPDATED) and (subject.metadata or not subject.votes):
             subject = Member(subject.endpoint, subject.node_id)
         if status is Status.DOWN:
-            report = self._down.setdefault(subject, Report())
+            report = self._down.setdefault(subject.endpoint, Report(subject))
             new = rings & ~report.rings
             report.rings |= rings
-            report.at = now
+            report.at, report.reason, report.objected = now, reason, 0
             revision = report.revision
-            self.due = min(self.due, now + self._lifetime)
         else:
             name = (*process_of(Alert(self._me, subject, status, rings)), status)
             known = self._irrevocable.get(name, 0)
@@ -72,24 +80,22 @@ class OwnReports:
             self._irrevocable[name] = known | rings
         return Alert(self._me, subject, status, new, reason, revision) if new else None
 
-    def outlived(self, healthy_since: Mapping[Endpoint, float], now: float) -> list[Member]:
-        """Return the members whose reports are outdated, and schedule the next review.
+    def standing(self, subject: Endpoint) -> Report | None:
+        """Return this member's report that the subject has failed, unless it is withdrawn."""
+        report = self._down.get(subject)
+        return report if report is not None and report.rings else None
 
-        ``healthy_since`` maps each subject that answers to the time at which it recovered.
-        """
-        down = [subject for subject, report in self._down.items() if report.rings]
-        self.due = now + self._lifetime / REVIEWS if down else inf
-        before = now - self._lifetime
-        return [
-            subject
-            for subject in down
-            if self._down[subject].at <= before and healthy_since.get(subject.endpoint, inf) <= before
-        ]
-
-    def withdraw(self, subject: Member) -> Alert:
-        """Make the alert that withdraws the report of this member."""
-        report = self._down[subject]
-        rings, report.rings = report.rings, 0
+    def withdraw(self, subject: Member, objected: int = 0) -> Alert:
+        """Make the alert that withdraws the report of a member, or objects to others' on these rings."""
+        report = self._down.setdefault(subject.endpoint, Report(subject))
+        rings, report.rings, report.objected = report.rings | objected, 0, objected
         withdrawn = report.revision + 1
         report.revision += 2
         return Alert(self._me, subject, Status.WITHDRAWN, rings, AlertReason.UNSTATED, withdrawn)
+
+    def adopt(self, alert: Alert, rings: int) -> None:
+        """Take over a report on this member's rings that it has made before a restart."""
+        report = self._down.setdefault(alert.subject.endpoint, Report(alert.subject))
+        if report.revision <= alert.revision < REVISION_LIMIT // 2:
+            report.revision = alert.revision + alert.withdraws
+            report.rings = 0 if alert.withdraws else rings

@@ -3,59 +3,119 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from itertools import takewhile
 from math import inf
 
 from rapid.detection.cut_detector import CutDetector
-from rapid.detection.subject_reports import SubjectReports
+from rapid.detection.subject_reports import Process, SubjectReports
+from rapid.overlay.member import Endpoint
+
+UNOPPOSED = 2
+"""The consecutive reviews without objections after which an unstable subject expires."""
+UNOPPOSED_IN_NOISE = 8
+"""The same in a noisy network, which delays objections and makes a few reports of anyone likely."""
+
+
+class _Watch:
+    __slots__ = ("inherited", "reviews", "since", "unopposed")
+
+    def __init__(self, since: float) -> None:
+        self.since = since
+        """When the current timeout began."""
+        self.reviews = 0
+        self.unopposed = 0
+        self.inherited = False
+        """Whether the subject became unstable in an earlier epoch, and its reports may be on their way."""
 
 
 class Reinforcement:
-    """Has all observers report a subject that stays unstable, and then expires it.
+    """Reviews each unstable subject every ``timeout`` seconds, so that none blocks the proposal for long.
 
-    Each step follows after ``timeout`` seconds. When a single observer reports a member, or only observers
-    that are reported on as many rings themselves, the reports are suppressed instead. ``due`` is the next
-    time to :meth:`wake`.
+    At the first review its other observers answer: they echo the reports, or object. From the second on, the
+    subject expires if nobody objects, and is dismissed otherwise. When a single observer reports a member,
+    or only observers that are reported on as many rings themselves, the reports are suppressed instead.
+    ``due`` is the next time to :meth:`wake`.
+
+    ``is_noisy`` tells whether the network is noisy, apart from one subject. With None, as among members of
+    older releases, every subject expires at its second review.
     """
 
-    def __init__(self, detector: CutDetector, timeout: float, stats: Counter[str]) -> None:
+    def __init__(
+        self,
+        detector: CutDetector,
+        timeout: float,
+        stats: Counter[str],
+        is_noisy: Callable[[float, Endpoint], bool] | None = None,
+    ) -> None:
         self._detector = detector
         self._timeout = timeout
         self._stats = stats
-        self._unstable_since: dict[SubjectReports, float] = {}
-        """When each subject's current timeout began, oldest first. Some may no longer be unstable."""
-        self._echoed: dict[SubjectReports, None] = {}
+        self._is_noisy = is_noisy
+        self._watches: dict[Process, _Watch] = {}
+        """The subjects in the order of their next review. Some may no longer be unstable."""
+        self._not_before = -inf
         self.due = inf
+
+    def inherit(self, previous: Reinforcement, not_before: float) -> None:
+        """Continue the timeouts of the previous epoch. Its reports are repeated by ``not_before``."""
+        self._watches, self._not_before = previous._watches, not_before
+        for watch in self._watches.values():
+            watch.inherited = True
+        self._reschedule()
+
+    def watches(self, process: Process) -> bool:
+        """Return whether this subject will be reviewed."""
+        return process in self._watches
 
     def watch(self, now: float) -> None:
         """Start the timeout of the subjects that have become unstable."""
-        if newly_unstable := self._detector.take_unstable():
-            self._unstable_since.update(dict.fromkeys(newly_unstable, now))
-            self._reschedule()
+        for process in self._detector.take_unstable():
+            watch = self._watches.get(process)
+            if watch is not None and watch.inherited:
+                watch.inherited = False
+            else:
+                self._watches.pop(process, None)
+                self._watches[process] = _Watch(now)
+                self._reschedule()
 
     def wake(self, now: float) -> list[SubjectReports]:
-        """Return the subjects that every observer has to report now."""
-        due = takewhile(
-            lambda reports: self._unstable_since[reports] + self._timeout <= now, self._unstable_since
-        )
-        echoes = []
-        for reports in list(due):
-            del self._unstable_since[reports]
-            if not self._detector.is_unstable(reports):
-                self._echoed.pop(reports, None)
-            elif not self._detector.is_actionable(reports):
+        """Review the subjects that are due, and return those that every observer has to answer now."""
+        watches, detector = self._watches, self._detector
+        asked = []
+        for process in list(takewhile(lambda one: watches[one].since + self._timeout <= now, watches)):
+            watch = watches.pop(process)
+            reports = detector.undecided(process)
+            if reports is None:
+                detector.acquit(process)
+            elif not detector.is_actionable(reports):
                 self._stats["reports_suppressed"] += 1
-                self._detector.suppress(reports)
-                self._echoed.pop(reports, None)
-            elif reports in self._echoed:
-                self._stats["unstable_subjects_expired"] += 1
-                self._detector.expire(reports)
+                detector.acquit(process)
+                detector.suppress(reports)
             else:
-                self._echoed[reports] = None
-                self._unstable_since[reports] = now
-                echoes.append(reports)
+                watch.since, watches[process] = now, watch
+                if not watch.reviews:
+                    asked.append(reports)
+                if not reports.expired:
+                    self._review(watch, reports, now)
         self._reschedule()
-        return echoes
+        return asked
+
+    def _review(self, watch: _Watch, reports: SubjectReports, now: float) -> None:
+        needed, opposed = UNOPPOSED, False
+        if self._is_noisy is not None and reports.removes and not reports.leaving:
+            opposed = self._detector.is_opposed(reports)
+            if self._is_noisy(now, reports.subject.endpoint):
+                needed = UNOPPOSED_IN_NOISE
+        watch.reviews += 1
+        watch.unopposed = 0 if opposed else watch.unopposed + 1
+        if watch.unopposed >= needed:
+            self._stats["unstable_subjects_expired"] += 1
+            self._detector.expire(reports)
+        elif watch.reviews >= UNOPPOSED and not reports.dismissed:
+            self._stats["unstable_subjects_dismissed"] += 1
+            self._detector.dismiss(reports)
 
     def _reschedule(self) -> None:
-        self.due = next(iter(self._unstable_since.values()), inf) + self._timeout
+        first = next(iter(self._watches.values()), None)
+        self.due = inf if first is None else max(first.since + self._timeout, self._not_before)

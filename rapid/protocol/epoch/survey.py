@@ -40,6 +40,11 @@ class Survey:
         """The revision of this voter's last report about each member. An odd one means reachable again."""
         self.due = inf
 
+    def carry_over(self, configuration: Configuration) -> None:
+        """Continue in the next epoch, which has the same members. Revisions begin anew."""
+        self._configuration = configuration
+        self.revisions = dict.fromkeys(self.unreachable, 0)
+
     def begin(self, reported: Sequence[Endpoint], now: float) -> None:
         """Start or extend the survey if ``reported`` contains new members."""
         before, self._reported = self._reported, set(reported)
@@ -69,8 +74,13 @@ class Survey:
             self.revisions[endpoint] += 1
         return again
 
-    def wake(self, detector: CutDetector, now: float) -> tuple[list[Member], list[Member]]:
-        """Return the members to probe now, and those that have just failed to answer all probes."""
+    def wake(
+        self, detector: CutDetector, now: float, *, noisy: bool = False
+    ) -> tuple[list[Member], list[Member]]:
+        """Return the members to probe now, and those that have just failed to answer all probes.
+
+        In a ``noisy`` network each probe gets more time, since a connection may stall for seconds.
+        """
         if now < self.due:
             return [], []
         self._rounds += 1
@@ -78,7 +88,7 @@ class Survey:
             lost = self.unreachable
             self.due = now + self._settings.probe_interval if lost else inf
             return [member for endpoint in lost if (member := self._configuration.member(endpoint))], []
-        self.due = now + self._settings.probe_timeout / 2
+        self.due = now + (2 * self._settings.probe_interval if noisy else self._settings.probe_timeout / 2)
         probed, silent = [], []
         for endpoint in self._suspects(detector, now):
             member = self._configuration.member(endpoint)

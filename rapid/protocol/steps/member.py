@@ -258,9 +258,9 @@ def wake(parts: Parts, state: Membership, now: float) -> None:
         complete_move(parts, state, now)
         return
     epoch = state.epoch
-    state.follow(parts.monitor.wake(now, changing=epoch.detector.changing, collecting=epoch.collecting), now)
-    if now >= state.epoch.review_due:
-        state.epoch.review(parts.monitor.healthy_since, now)
+    defers = epoch.detector.concerns_members  # a stream of updates must not delay the probes
+    changing, collecting = defers and epoch.detector.changing, defers and epoch.collecting
+    state.follow(parts.monitor.wake(now, changing=changing, collecting=collecting), now)
     state.wake(now)
     parts.search.wake(now)
     force(parts, state, now)

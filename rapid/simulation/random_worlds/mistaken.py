@@ -16,10 +16,9 @@ from rapid.simulation.world import ANY, World
 class Mistaken(RandomWorld):
     """A minority is cut off and forced into a new cluster, finds the majority again, and may then fail.
 
-    No member of the majority may be evicted from its original cluster, unless that cluster's own failure
-    detection removes it while every link loses messages. In the end the majority must be in a view with a
-    quorum, in its own cluster or in the forced one. When all processes run and all links are healthy there
-    must be one cluster.
+    No member of the majority may be evicted from its original cluster, even if every link loses messages. In
+    the end the majority must be in a view with a quorum, in its own cluster or in the forced one. When all
+    processes run and all links are healthy there must be one cluster.
     """
 
     stream = "mistaken"
@@ -36,7 +35,6 @@ class Mistaken(RandomWorld):
         world.set_seeds(ANY, rng.sample(members, rng.randint(1, 3)) if len(members) >= 3 else members[:1])
         self.fault = rng.choice(list(MISTAKEN))
         self.own: ClusterId | None = None
-        self.is_lossy = False
         world.subscribe(self._on_event)
 
     def course(self) -> None:
@@ -54,7 +52,6 @@ class Mistaken(RandomWorld):
         world.run(rng.uniform(3.0, 8.0))
         world.heal()
         if rng.random() < 0.3:
-            self.is_lossy = True
             world.link(ANY, ANY, Link(loss=rng.uniform(0.02, 0.1)))
         self.begin_fault(self.fault)
         world.run_until(lambda: any(self.knows_new_cluster(member) for member in self.majority), 60.0)
@@ -110,11 +107,6 @@ class Mistaken(RandomWorld):
         if not isinstance(event, Evicted) or endpoint not in self.majority:
             return
         last = self.world.view_of(endpoint)
-        is_own_decision = (
-            last is not None and event.cluster_id == str(self.own) and event.version > last.version
-        )
-        if self.is_lossy and is_own_decision:
-            return  # at 10 % loss, 4 % of probes fail, and now and then two observers report the same subject
         if last is None or last.cluster_id == self.own:
             self.world.violated("mistake", f"{endpoint} is evicted, though it was in a healthy majority")
 

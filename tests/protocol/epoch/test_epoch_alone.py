@@ -10,10 +10,11 @@ import pytest
 from rapid.consensus.statements import FAST, NO_RANK, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.cut_detector import CutDetector
+from rapid.detection.link_quality import RECOVERED_AFTER
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.cut import Cut
+from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.epoch import epoch as module
 from rapid.protocol.epoch.epoch import VOTER_WAIT, Epoch
@@ -209,16 +210,22 @@ def test_a_member_without_a_vote_doubts_the_quorum_whenever_it_reports_a_failure
     assert alone.epoch.quorum_lost
 
 
-def test_a_report_is_withdrawn_when_the_subject_has_answered_again_for_long() -> None:
+@pytest.mark.parametrize(("answers", "after"), [(RECOVERED_AFTER, 5.0), (1, LAN.report_lifetime)])
+def test_a_report_is_withdrawn_after_a_few_answers_in_a_row_or_its_lifetime(
+    answers: int, after: float
+) -> None:
     alone = Alone()
+    links = alone.context.links
+    links.watch((), [at(1)])
+    links.record(at(1), answered=False)
     alone.report(1, 0.0)
     alone.run(2.0)
-    assert alone.epoch.review_due == LAN.report_lifetime
-    alone.epoch.review({at(1): 1.0}, LAN.report_lifetime)
-    alone.run(LAN.report_lifetime + 1.0)
-    assert alone.stats["reports_withdrawn"] == 0, "it has answered for a second less"
-    alone.epoch.review({at(1): 1.0}, LAN.report_lifetime + 1.0)
-    alone.run(LAN.report_lifetime + 2.0)
+    for _ in range(answers):
+        alone.epoch.on_ack(at(1), alone.member(1).node_id, after - 1.0)
+        links.record(at(1), answered=True)
+    assert alone.stats["reports_withdrawn"] == 0, "one answer, or one second, is missing"
+    alone.epoch.on_ack(at(1), alone.member(1).node_id, after)
+    alone.run(after + 1.0)
     withdrawn = [alert for alert in alone.alerted if alert.status is Status.WITHDRAWN]
     assert withdrawn == [Alert(at(0), alone.member(1), Status.WITHDRAWN, alone.rings(1), revision=1)]
     assert alone.stats["reports_withdrawn"] == 1
@@ -230,11 +237,11 @@ def test_a_report_that_may_be_part_of_a_cut_is_not_withdrawn(case: str) -> None:
     alone.report(1, 0.0)
     alone.run(2.0)
     if case == "a proposal":
-        alone.hears(proposals=(Cut.of((), [named(1)]),))
+        alone.hears(proposals=(Cut.of([Removal(at(1), alone.member(1).node_id)]),))
     else:
         alone.hears(alerts=(alone.down(1), alone.down(2, FEW)))
         assert not alone.epoch.agreement.proposals, "another member is unstable"
-    alone.epoch.review({at(1): 0.0}, 2 * LAN.report_lifetime)
+    alone.epoch.on_ack(at(1), alone.member(1).node_id, 2 * LAN.report_lifetime)
     assert not alone.stats["reports_withdrawn"]
 
 

@@ -9,7 +9,6 @@ from rapid.protocol.epoch.own_reports import OwnReports
 ME = Endpoint("10.0.0.1", 7000)
 OTHER = Member(Endpoint("10.0.0.2", 7000), NodeId(bytes(16)))
 JOINER = Member(Endpoint("10.0.0.3", 7000), NodeId(b"j" * 16), {"role": "cache"})
-LIFETIME = 60.0
 
 
 def down(own: OwnReports, rings: int, now: float) -> tuple[int, int] | None:
@@ -18,7 +17,7 @@ def down(own: OwnReports, rings: int, now: float) -> tuple[int, int] | None:
 
 
 def test_a_member_reports_each_ring_once() -> None:
-    own = OwnReports(ME, LIFETIME)
+    own = OwnReports(ME)
     assert down(own, 0b11, 0.0) == (0b11, 0)
     assert down(own, 0b11, 1.0) is None
     assert down(own, 0b111, 2.0) == (0b100, 0)
@@ -33,14 +32,14 @@ def test_a_member_reports_each_ring_once() -> None:
 
 
 def test_an_update_is_known_by_its_contents() -> None:
-    own = OwnReports(ME, LIFETIME)
+    own = OwnReports(ME)
     own.make(JOINER, Status.UPDATED, 0b1, AlertReason.UNSTATED, 0.0)
     assert own.knows(JOINER, Status.UPDATED)
     assert not own.knows(Member(JOINER.endpoint, JOINER.node_id, {"role": "worker"}), Status.UPDATED)
 
 
 def test_only_the_report_of_a_joiner_has_its_metadata() -> None:
-    own = OwnReports(ME, LIFETIME)
+    own = OwnReports(ME)
     alert = own.make(JOINER, Status.DOWN, 0b1, AlertReason.SILENT, 0.0)
     assert alert is not None
     assert alert == Alert(ME, Member(JOINER.endpoint, JOINER.node_id), Status.DOWN, 0b1, AlertReason.SILENT)
@@ -50,34 +49,30 @@ def test_only_the_report_of_a_joiner_has_its_metadata() -> None:
     assert voter.subject.votes, "nor whether it votes"
 
 
-def test_a_report_expires_once_its_subject_has_answered_for_the_lifetime() -> None:
-    own = OwnReports(ME, LIFETIME)
-    down(own, 0b11, 10.0)
-    assert own.due == 70.0
-    assert own.outlived({OTHER.endpoint: 20.0}, 70.0) == [], "it has answered for 50 s only"
-    assert own.due == 85.0
-    assert own.outlived({}, 85.0) == [], "it does not answer"
-    assert own.outlived({OTHER.endpoint: 25.0}, 85.0) == [OTHER]
+def test_an_objection_is_superseded_by_a_later_report() -> None:
+    own = OwnReports(ME)
+    assert own.withdraw(OTHER, objected=0b11) == Alert(ME, OTHER, Status.WITHDRAWN, 0b11, revision=1)
+    assert own.standing(OTHER.endpoint) is None
+    assert down(own, 0b11, 1.0) == (0b11, 2)
 
 
-def test_a_repeated_report_starts_its_lifetime_anew() -> None:
-    own = OwnReports(ME, LIFETIME)
-    down(own, 0b1, 10.0)
-    down(own, 0b1, 50.0)
-    assert own.outlived({OTHER.endpoint: -1.0}, 100.0) == []
-    assert own.outlived({OTHER.endpoint: -1.0}, 110.0) == [OTHER]
+def test_a_restarted_member_continues_the_revisions_of_its_predecessor() -> None:
+    own = OwnReports(ME)
+    own.adopt(Alert(ME, OTHER, Status.WITHDRAWN, 0b11, revision=3), 0b11)
+    assert down(own, 0b11, 0.0) == (0b11, 4)
+    own = OwnReports(ME)
+    own.adopt(Alert(ME, OTHER, Status.DOWN, 0b11, revision=2), 0b11)
+    assert own.withdraw(OTHER) == Alert(ME, OTHER, Status.WITHDRAWN, 0b11, revision=3)
 
 
 def test_a_withdrawn_report_can_be_made_again_with_a_higher_revision() -> None:
-    own = OwnReports(ME, LIFETIME)
+    own = OwnReports(ME)
     down(own, 0b11, 0.0)
     back = own.withdraw(OTHER)
     assert back == Alert(ME, OTHER, Status.WITHDRAWN, 0b11, AlertReason.UNSTATED, 1)
     assert own.rings_down == 0
-    assert own.outlived({OTHER.endpoint: 0.0}, 100.0) == []
-    assert own.due == float("inf"), "nothing stands: nothing is to be looked at"
+    assert own.standing(OTHER.endpoint) is None
     assert down(own, 0b11, 200.0) == (0b11, 2)
-    assert own.due == 260.0
     assert own.withdraw(OTHER).revision == 3
     assert down(own, 0b01, 300.0) == (0b01, 4)
     assert down(own, 0b10, 300.0) == (0b10, 4)
@@ -85,9 +80,9 @@ def test_a_withdrawn_report_can_be_made_again_with_a_higher_revision() -> None:
 
 
 def test_rings_reported_down_include_leavers_and_not_joiners() -> None:
-    own = OwnReports(ME, LIFETIME)
+    own = OwnReports(ME)
     own.make(JOINER, Status.UP, 0b111, AlertReason.UNSTATED, 0.0)
     assert own.rings_down == 0
     own.make(OTHER, Status.LEAVING, 0b1, AlertReason.UNSTATED, 0.0)
     assert own.rings_down == 1
-    assert own.due == float("inf"), "who leaves has said so itself"
+    assert own.standing(OTHER.endpoint) is None, "who leaves has said so itself"

@@ -69,7 +69,8 @@ def test_an_unstable_subject_is_reinforced_after_the_timeout_and_expires_after_a
     assert watched.wake(2.0 + 2 * TIMEOUT) == []
     assert watched.stats["unstable_subjects_expired"] == 2
     assert watched.detector.unstable == []
-    assert watched.reinforcement.due == inf
+    assert watched.wake(2.0 + 3 * TIMEOUT) == []
+    assert watched.stats["unstable_subjects_expired"] == 2
 
 
 def test_a_subject_that_has_become_stable_is_left_alone() -> None:
