@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from math import inf
 
 from rapid.consensus.quorum import classic_quorum
@@ -341,6 +341,10 @@ class Epoch:
     def on_outsider_ack(self, peer: Endpoint, node_id: NodeId, number: int, now: float) -> None:
         """A process that is not in this cluster has answered the probe with this number."""
         self._quorum_check.replaced(peer, node_id, number, now)
+
+    def on_ended(self, node_ids: Container[NodeId]) -> None:
+        """These processes have ended for good."""
+        self._quorum_check.ended(node_ids)
 
     def on_member_ack(self, peer: Endpoint, quorum_lost: bool, now: float) -> None:
         """A member of this epoch has answered a probe.
