@@ -8,6 +8,7 @@ import sys
 import tempfile
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import ExitStack
+from contextvars import Context
 from datetime import UTC, datetime, timedelta
 from math import inf
 from pathlib import Path
@@ -18,7 +19,7 @@ from rapid.arguments import require_callable, require_number, require_whole
 from rapid.cluster import Cluster
 from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
-from rapid.runtime.environment import environment
+from rapid.runtime.environment import current, environment
 from rapid.settings import Settings
 from rapid.testing.engine.process import Machine, Process
 from rapid.testing.engine.runner import run_to_end
@@ -177,14 +178,15 @@ class VirtualNetwork(Network):
         """Run a coroutine in the process of a member or address, and return its task.
 
         A crash ends the task without another step; it then counts as cancelled. After a crash this starts a
-        new process.
+        new process. The task begins without the caller's context variables.
         """
         if not asyncio.iscoroutine(coroutine):
             raise SettingsError(
                 "coroutine", f"expected a coroutine, as in spawn(a, work()), not {coroutine!r}"
             )
-        with self._host(member).boot().entered():
-            return asyncio.create_task(coroutine)
+        context = Context()  # the caller's variables, such as its lease, belong to another process
+        context.run(current.set, self._host(member).boot())
+        return asyncio.create_task(coroutine, context=context)
 
     # faults of processes
 

@@ -82,6 +82,20 @@ async def test_a_process_can_kill_itself_and_its_tasks_count_as_cancelled(networ
     assert not steps
 
 
+@virtual
+async def test_a_task_that_work_spawns_elsewhere_is_not_under_its_lease(network) -> None:
+    a, spawned = await network.add(), []
+
+    async def job(token):
+        spawned.append(network.spawn(network.address(), asyncio.sleep(30, "done")))
+        await asyncio.Event().wait()
+
+    async with rapid.singleton(a, job, exclusive=True):
+        await network.until(lambda: spawned)
+        network.block(a, 10)
+        assert await spawned[0] == "done"
+
+
 @pytest.mark.parametrize("durable", [False, True])
 @virtual
 async def test_a_restart_runs_the_app_again_and_keeps_the_identity_with_state(network, durable) -> None:
