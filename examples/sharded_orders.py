@@ -1,8 +1,8 @@
 """Each customer's orders queue up on one replica, which ships them in turn. Any replica accepts them.
 
-The queues move with their shards, and are lost in a crash. Start each replica with its own addresses:
+The queues move with their shards, and are lost in a crash. Start each replica with its own address:
 
-    LISTEN=127.0.0.1:7400 URL=http://127.0.0.1:8000 uvicorn examples.sharded_orders:app --port 8000
+    LISTEN=127.0.0.1:7400 uvicorn examples.sharded_orders:app --port 8000
 """
 
 import asyncio
@@ -23,12 +23,7 @@ watchers: defaultdict[str, set[asyncio.Queue[str]]] = defaultdict(set)
 
 
 def member() -> rapid.Cluster:
-    return rapid.Cluster(
-        os.environ.get("LISTEN", "127.0.0.1:0"),
-        seeds=os.environ.get("SEEDS", "").split(),
-        # other replicas redirect WebSockets to this URL
-        metadata={"url": os.environ.get("URL", "http://127.0.0.1:8000")},
-    )
+    return rapid.Cluster(os.environ.get("LISTEN", "127.0.0.1:0"), seeds=os.environ.get("SEEDS", "").split())
 
 
 async def restore(shard: str, state: bytes | None) -> None:
@@ -70,12 +65,6 @@ app.add_middleware(
 async def order(customer: str, item: str, request: Request, cluster: CurrentCluster) -> dict[str, str]:
     queues[request.state.shard].append([customer, item])
     return {"queued_at": str(cluster.endpoint)}
-
-
-@app.get("/customers/{customer}/url")
-async def locate(cluster: CurrentCluster) -> str:
-    """Browsers follow no redirect of a WebSocket, so they ask for the owner's address first."""
-    return cluster.me.metadata["url"] if cluster.me else ""
 
 
 @app.websocket("/customers/{customer}/shipped")

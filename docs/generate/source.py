@@ -13,7 +13,10 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 INTERNAL = {
     f"rapid.integrations.{name}"
-    for name in ("asgi_messages", "metrics", "services", "standing", "startup", "tally")
+    for name in (
+        *("asgi_keys", "asgi_messages", "asgi_owner", "asgi_streams", "asgi_tunnels", "channel_queues"),
+        *("metrics", "services", "standing", "startup", "tally", "topic"),
+    )
 }
 """Modules that look public but are not."""
 

@@ -6,39 +6,45 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from contextvars import Context, copy_context
-from dataclasses import dataclass, field
 from typing import Any, TypedDict, Unpack
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 import rapid
-from rapid.arguments import require_callable, require_number, require_whole
-from rapid.errors import NotExecuted, OutcomeUnknown, SettingsError, StateError
+from rapid.arguments import require_bool, require_callable, require_number, require_whole
+from rapid.errors import HandlerError, NotExecuted, OutcomeUnknown, Overloaded, SettingsError, StateError
+from rapid.integrations.asgi_keys import path_key, route_path
 from rapid.integrations.asgi_messages import (
     EVENT_STREAM,
+    NOT_EXECUTED,
+    UNKNOWN,
     Application,
     Message,
     Receive,
     Scope,
     Send,
-    decode_request,
+    announced_size,
     encode_request,
     header,
     read_body,
-    record_response,
     replay_response,
+    report,
     respond,
 )
+from rapid.integrations.asgi_owner import CLUSTER, WATCH_DELAY, Owner, Waiting
+from rapid.integrations.asgi_streams import DONE, MOVED, Client, relay
+from rapid.integrations.asgi_tunnels import Tunnels
+from rapid.log import log
+from rapid.messaging.exchange import is_absent
+from rapid.runtime.environment import environment
 
 __all__ = ["ShardMiddleware"]
 
-_CLUSTER = "rapid_cluster"
 _BODY_LIMIT = 63 * 1024 * 1024
 """A call carries 64 MiB, headers included."""
-_POLL_INTERVAL = 0.02
-_SERVICE_RESTART = 1012
-_NOT_EXECUTED = ((b"rapid-outcome", b"not-executed"), (b"retry-after", b"1"))
-_UNKNOWN = ((b"rapid-outcome", b"unknown"),)
+_FIRST_PAUSE, _LONGEST_PAUSE = 0.02, 0.25
+"""Seconds between the attempts to reach the owner of a WebSocket or a stream."""
+_FORWARDING_LEVEL = 4
+"""The first protocol level whose members accept forwarded WebSockets and streams."""
 
 
 class _ShardOptions(TypedDict, total=False):
@@ -56,15 +62,6 @@ class _ShardOptions(TypedDict, total=False):
     move_when_hung: bool
 
 
-@dataclass
-class _Term:
-    """A shard while it runs on this member, with its open WebSockets and streams."""
-
-    token: rapid.FencingToken
-    context: Context
-    connections: set[asyncio.Task[None]] = field(default_factory=set)
-
-
 class ShardMiddleware:
     """Serves each HTTP request on the member that owns its key, whichever replica received it.
 
@@ -80,22 +77,29 @@ class ShardMiddleware:
     A request that was not executed gets 503 and is safe to repeat. One whose outcome is unknown gets 504. The
     header ``Rapid-Outcome`` marks both.
 
-    WebSockets and streams are not forwarded. Other replicas redirect them with 307 to the ``url`` in the
-    owner's metadata, such as ``http://10.0.0.5:8000``. They are cancelled when their shard moves, and a
-    WebSocket is closed with code 1012.
+    WebSockets and streams are forwarded in both directions, with flow control. They are cancelled when their
+    shard moves or its owner fails, and a WebSocket is then closed with code 1012.
+
+    The application on the owner sees its client's disconnect, and its exceptions reach its own handlers.
 
     Args:
         app: The ASGI application.
         key: A path with one placeholder, such as ``"/tenants/{tenant}"``, which also covers the paths below
-            it. Or a function of the ASGI scope that returns the key, or None. A request without a key is
-            served where it arrives.
+            it. The key follows the type that the route of Starlette or FastAPI gives it, so ``42`` and
+            ``042`` are one ``int``; for other frameworks write ``{tenant:int}``, ``:float`` or ``:uuid``. Or
+            a function of the ASGI scope that returns the key, or None. A request without a key is served
+            where it arrives.
         shards: The number of shards, or their names. It must be equal on all replicas.
         name: The name of the block.
         run: Runs for each shard while this member owns it, as in :func:`rapid.shards`.
         stream: A function of the ASGI scope that tells whether an HTTP request is a stream. By default these
             are the requests that accept ``text/event-stream``.
-        timeout: Seconds that a request may take, including the wait for a shard that is moving.
-        body_limit: The most bytes in the body of a forwarded request (413 beyond it) or of its response.
+        redirect: Whether a WebSocket or a stream is redirected with 307 where its owner has a server address
+            of its own, as the ``url`` in its metadata. A browser's WebSocket is forwarded in any case.
+        timeout: Seconds that a request may take, including the wait for a shard that is moving. A WebSocket
+            or a stream waits so long for its owner.
+        body_limit: The most bytes in the body of a request with a key (413 beyond it), and in a response
+            that is no stream.
         options: Further arguments of :func:`rapid.shards`, such as ``save``, ``restore`` and ``drain``.
 
     Raises:
@@ -111,27 +115,30 @@ class ShardMiddleware:
         name: str = "http",
         run: Callable[[Any, rapid.FencingToken], Awaitable[object]] | None = None,
         stream: Callable[[Scope], bool] | None = None,
+        redirect: bool = True,
         timeout: float = 30.0,
         body_limit: int = 16 * 1024 * 1024,
         **options: Unpack[_ShardOptions],
     ) -> None:
         self._app = app
-        self._key = _path_key(key) if isinstance(key, str) else key
+        self._key = path_key(key, self._find_routes) if isinstance(key, str) else key
         require_callable("key", self._key, "a path such as '/tenants/{tenant}', or a function of the scope")
         self._is_stream = _accepts_events if stream is None else stream
         require_callable("stream", self._is_stream, "a function of the scope")
+        require_bool("redirect", redirect)
         require_number("timeout", timeout)
         if not timeout > 0:
             raise SettingsError("timeout", f"{timeout} s; take more than 0")
         require_whole("body_limit", body_limit, 0, _BODY_LIMIT)
         self._shards = shards
         self._run = run
+        self._redirect = redirect
         self._timeout = timeout
         self._body_limit = body_limit
         self._options: dict[str, Any] = {**options, "name": name}
         self._lifespan: Scope = {}
         self._block: Any = None
-        self._terms: dict[Any, _Term] = {}
+        self._has_warned = False
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
@@ -144,6 +151,8 @@ class ShardMiddleware:
                 "ShardMiddleware is not running: enable the server's lifespan, and add the middleware to the "
                 "main application, because a mounted one has no lifespan"
             )
+        elif announced_size(scope) > self._body_limit:
+            await respond(scope, send, 413, f"The body is larger than {self._body_limit} bytes.")
         elif scope["type"] == "websocket" or self._is_stream(scope):
             await self._connect(self._block.shard_of(key), scope, receive, send)
         else:
@@ -176,135 +185,151 @@ class ShardMiddleware:
             raise
 
     async def _enter(self, stack: AsyncExitStack) -> None:
-        cluster = self._lifespan.get("state", {}).get(_CLUSTER)
+        cluster = self._lifespan.get("state", {}).get(CLUSTER)
         if not isinstance(cluster, rapid.Cluster):
             raise StateError(
                 "ShardMiddleware found no cluster: create the application with "
                 "lifespan=rapid.integrations.fastapi.lifespan(...), or yield that lifespan's state from yours"
             )
-        block = rapid.shards(cluster, self._shards, self._hold, handle=self._handle, **self._options)
+        self._cluster, name = cluster, self._options["name"]
+        self._tunnels = Tunnels(cluster.lease_client, f"asgi:tunnels:{name}")
+        stack.push_async_callback(self._tunnels.close)
+        owner = self._owner = Owner(
+            self._app, self._lifespan, self._tunnels, self._run, self._timeout, self._body_limit
+        )
+        self._service = f"asgi:open:{name}"
+        stack.callback(cluster.lease_client.member.calls.serve(self._service, owner.accept))
+        block = owner.block = rapid.shards(
+            cluster, self._shards, owner.hold, handle=owner.handle, **self._options
+        )
         self._block = self._lifespan["state"]["shards"] = await stack.enter_async_context(block)
 
-    async def _hold(self, shard: Any, token: rapid.FencingToken) -> None:
-        """Accept WebSockets and streams for as long as a shard runs here."""
-        term = self._terms[shard] = _Term(token, copy_context())
-        try:
-            if self._run is not None:
-                await self._run(shard, token)
-            await asyncio.Future()
-        finally:
-            del self._terms[shard]
-            for connection in term.connections:
-                connection.cancel()
-            if term.connections:
-                await asyncio.wait(term.connections)
+    def _find_routes(self) -> Any:
+        """Return the routes of the application, through the middleware around them."""
+        app: Any = self._app
+        while app is not None and not hasattr(app, "routes"):
+            app = getattr(app, "app", None)
+        return getattr(app or self._lifespan.get("app"), "routes", ())
 
     async def _forward(self, shard: Any, scope: Scope, receive: Receive, send: Send) -> None:
-        try:
-            body = await read_body(scope, receive, self._body_limit)
-        except ValueError as error:
-            await respond(scope, send, 413, str(error))
+        """Serve an ordinary request by one call to the owner."""
+        if (body := await read_body(receive, self._body_limit)) is None:
             return
-        if body is None:
+        if len(body) > self._body_limit:
+            await respond(scope, send, 413, f"The body is larger than {self._body_limit} bytes.")
             return
+        # the owner watches this tunnel if its application asks whether the client is still there
+        tunnel = self._tunnels.open(environment().random.getrandbits(64))
+        waiting = self._owner.waiting[tunnel.id] = Waiting()
+        tunnel.on_end = waiting.gone.set
+        watching: list[asyncio.Task[None]] = []
+
+        async def watch() -> None:
+            if (await receive())["type"] == "http.disconnect":
+                tunnel.close()
+
+        loop = asyncio.get_running_loop()
+        timer = loop.call_later(WATCH_DELAY, lambda: watching.append(loop.create_task(watch())))
+        request = encode_request(scope, body, tunnel=tunnel.id, sender=str(self._cluster.endpoint))
         try:
-            response = await self._block.call(shard, encode_request(scope, body), timeout=self._timeout)
+            try:
+                response = await self._block.call(shard, request, timeout=self._timeout)
+            finally:
+                for pending in (timer, *watching):
+                    pending.cancel()
+                tunnel.close()
+                del self._owner.waiting[tunnel.id]
         except NotExecuted:
             # the reasons name addresses of members, which clients must not learn
-            await respond(scope, send, 503, "The request was not executed; retry it.", _NOT_EXECUTED)
+            await respond(scope, send, 503, "The request was not executed; retry it.", NOT_EXECUTED)
         except OutcomeUnknown:
-            await respond(scope, send, 504, "The request may have been executed.", _UNKNOWN)
+            await respond(scope, send, 504, "The request may have been executed.", UNKNOWN)
+        except HandlerError as error:  # the owner runs 0.2.0, or its error handler has failed
+            report(error)
+            await respond(scope, send, 500, "Internal Server Error")
         else:
+            if waiting.error is not None:
+                scope.update(waiting.scope)
+                raise waiting.error
             await replay_response(response, send)
 
-    async def _handle(self, shard: Any, payload: bytes, token: rapid.FencingToken) -> bytes:
-        scope, body = decode_request(payload)
-        scope["state"] = {**self._lifespan["state"], "shard": shard, "fencing_token": token}
-        if "app" in self._lifespan:
-            scope["app"] = self._lifespan["app"]
-        return await record_response(self._app, scope, body, self._body_limit, self._timeout)
-
     async def _connect(self, shard: Any, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serve a WebSocket or a stream if its shard runs here, and redirect it otherwise."""
-        cluster: rapid.Cluster = self._lifespan["state"][_CLUSTER]
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._timeout
-        while loop.time() < deadline:
+        """Serve a WebSocket or a stream here, forward it or redirect it, once its shard has an owner."""
+        client, loop = Client(scope, receive, send, self._body_limit), asyncio.get_running_loop()
+        deadline, pause = loop.time() + self._timeout, _FIRST_PAUSE
+        while (left := deadline - loop.time()) > 0:
             owner = self._block.owner(shard)
-            if owner is not None and owner.node_id != cluster.node_id:
-                await respond(scope, send, 307, "", [(b"location", _location(owner, scope))])
+            if self._owner.serves(shard):
+                await self._serve_here(shard, client)
                 return
-            if (term := self._terms.get(shard)) is not None:
-                scope["state"] = {**scope["state"], "shard": shard, "fencing_token": term.token}
-                await self._serve_connection(term, scope, receive, send)
-                return
-            await asyncio.sleep(_POLL_INTERVAL)
-        await respond(scope, send, 503, "The request was not executed; retry it.", _NOT_EXECUTED)
+            if owner is not None and owner.node_id != self._cluster.node_id:
+                if (location := self._location(owner, scope)) is not None:
+                    await respond(scope, send, 307, "", [(b"location", location)])
+                    return
+                try:
+                    await self._serve_there(shard, client, owner, left)
+                    return
+                except NotExecuted as error:
+                    is_old = is_absent(error) and owner.node_id.level < _FORWARDING_LEVEL
+                    if is_old or isinstance(error, Overloaded):
+                        self._warn(owner, "it runs an older release" if is_old else str(error))
+                        break
+            await asyncio.sleep(min(pause, left))
+            pause = min(2 * pause, _LONGEST_PAUSE)
+        await respond(scope, send, 503, "The request was not executed; retry it.", NOT_EXECUTED)
 
-    async def _serve_connection(self, term: _Term, scope: Scope, receive: Receive, send: Send) -> None:
-        last: Message = {"type": ""}
-        is_events = False
-
-        async def send_and_remember(message: Message) -> None:
-            nonlocal last, is_events
-            last = message
-            is_events = is_events or header(message, b"content-type").startswith(EVENT_STREAM)
-            await send(message)
-
-        async def serve() -> None:
-            await self._app(scope, receive, send_and_remember)
-
-        # a task in the context of its shard is bound by the shard's lease
-        task = term.context.copy().run(asyncio.create_task, serve())
-        term.connections.add(task)
-        task.add_done_callback(term.connections.discard)
+    async def _serve_here(self, shard: Any, client: Client) -> None:
         try:
-            await asyncio.wait([task])
+            has_moved = await self._owner.connect(shard, client.scope, client.receive, client.send)
+        except Exception:
+            if not client.is_too_large:  # otherwise it has failed at the disconnect that it was given
+                raise
+            has_moved = False
+        await client.finish(MOVED if has_moved else DONE)
+
+    async def _serve_there(self, shard: Any, client: Client, owner: rapid.Member, seconds: float) -> None:
+        """Relay a connection to the owner. Raises :class:`NotExecuted` unless its application has got it."""
+        tunnel = self._tunnels.open(environment().random.getrandbits(64), owner)
+        request = encode_request(client.scope, b"", tunnel=tunnel.id, shard=repr(shard))
+        calls = self._cluster.lease_client.member.calls
+        opening = asyncio.ensure_future(calls.request(owner.endpoint, self._service, request, seconds))
+        tunnel.on_end = opening.cancel  # the owner was removed, or has answered through the tunnel
+        try:
+            await asyncio.wait([opening])
+            if not opening.cancelled():
+                opening.result()
+            await relay(client, tunnel)
+        except OutcomeUnknown:
+            await client.finish(MOVED)
         finally:
-            task.cancel()
-        if not task.cancelled():
-            task.result()
-        elif scope["type"] == "websocket":
-            if last["type"] != "websocket.close":
-                await send({"type": "websocket.close", "code": _SERVICE_RESTART, "reason": "the shard moved"})
-        elif not last["type"]:
-            await respond(scope, send, 504, "The request may have been executed.", _UNKNOWN)
-        elif is_events and last.get("more_body", last["type"] == "http.response.start"):
-            # clients of events reconnect; another response stays unfinished, so its client sees an error
-            await send({"type": "http.response.body"})
+            tunnel.close()
 
+    def _location(self, owner: rapid.Member, scope: Scope) -> bytes | None:
+        """Return the URL of a request at the owner's own server, or None where a redirect would not help."""
+        url, me = owner.metadata.get("url", "").rstrip("/"), self._cluster.me
+        if not (self._redirect and (found := re.fullmatch(r"https?://([!-~]+)", url))):
+            return None
+        is_shared = me is not None and url == me.metadata.get("url", "").rstrip("/")
+        if is_shared or found[1].lower().encode() == header(scope, b"host").lower():
+            return None
+        if scope["type"] == "websocket":
+            if header(scope, b"origin") and owner.node_id.level >= _FORWARDING_LEVEL:
+                return None  # browsers follow no redirect of a WebSocket
+            url = url.replace("http", "ws", 1)
+        # without the root path, which no proxy removes on the way to that server
+        wanted, raw = route_path(scope), (scope.get("raw_path") or b"").decode("latin-1")
+        tail = "/" + raw.split("/", scope["path"].count("/") - wanted.count("/") + 1)[-1]
+        path = next((one for one in (tail, raw) if unquote(one) == wanted), quote(wanted))
+        query: bytes = scope.get("query_string", b"")
+        return (url + path).encode("latin-1") + (b"?" + query if query else b"")
 
-def _path_key(template: str) -> Callable[[Scope], str | None]:
-    """Return a function that reads the placeholder of a path template from a request."""
-    parts = re.fullmatch(r"(/[^{}]*)\{\w+\}([^{}]*)", template)
-    if parts is None:
-        raise SettingsError(
-            "key", f"{template!r} is not a path with one placeholder, as '/tenants/{{tenant}}'"
-        )
-    pattern = re.compile(f"{re.escape(parts[1])}([^/]+){re.escape(parts[2].rstrip('/'))}(?:/|$)")
-
-    def key(scope: Scope) -> str | None:
-        path, root = scope["path"], scope.get("root_path", "")
-        found = pattern.match(path[len(root) :] if path.startswith(f"{root}/") else path)
-        return found[1] if found else None
-
-    return key
+    def _warn(self, owner: rapid.Member, reason: str) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "a WebSocket or a stream cannot be forwarded", peer=str(owner.endpoint), reason=reason
+            )
 
 
 def _accepts_events(scope: Scope) -> bool:
     return EVENT_STREAM in header(scope, b"accept")
-
-
-def _location(owner: rapid.Member, scope: Scope) -> bytes:
-    """Return the URL of a request at the owner's own address."""
-    url = owner.metadata.get("url", "")
-    if not re.fullmatch(r"https?://[!-~]+", url):
-        raise StateError(
-            f"cannot redirect to {owner.endpoint}, whose metadata have url={url!r}: give each member the "
-            "address of its server, as in metadata={'url': 'http://10.0.0.5:8000'}"
-        )
-    if scope["type"] == "websocket":
-        url = url.replace("http", "ws", 1)
-    path: bytes = scope.get("raw_path") or quote(scope["path"]).encode()
-    query: bytes = scope.get("query_string", b"")
-    return url.rstrip("/").encode() + path + (b"?" + query if query else b"")

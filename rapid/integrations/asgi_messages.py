@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
-from contextlib import suppress
 from typing import Any
 
 from rapid.errors import StateError
+from rapid.log import log
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
@@ -21,7 +22,11 @@ Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 Headers = Iterable[tuple[bytes, bytes]]
 
 EVENT_STREAM = b"text/event-stream"
-_PLAIN = ("http_version", "method", "scheme", "path", "root_path", "client", "server")
+NOT_EXECUTED = ((b"rapid-outcome", b"not-executed"), (b"retry-after", b"1"))
+UNKNOWN = ((b"rapid-outcome", b"unknown"),)
+DENIAL = "websocket.http.response"
+"""The one extension of ASGI that is forwarded."""
+_PLAIN = ("type", "http_version", "method", "scheme", "path", "root_path", "client", "server", "subprotocols")
 _BINARY = ("raw_path", "query_string")
 
 
@@ -30,78 +35,124 @@ def header(message: Message, name: bytes) -> bytes:
     return b", ".join(value for key, value in message.get("headers") or () if key.lower() == name)
 
 
-async def read_body(scope: Scope, receive: Receive, limit: int) -> bytes | None:
-    """Return a request's body, or None when the client has gone. Raises ValueError beyond the limit."""
+def announced_size(scope: Scope) -> int:
+    """Return the length that a request announces for its body, or 0."""
     announced = header(scope, b"content-length")
+    return int(announced[:30]) if announced.isdigit() else 0
+
+
+async def read_body(receive: Receive, limit: int) -> bytes | None:
+    """Return a request's body, or None when the client has gone. Reading stops beyond the limit."""
     body, more = bytearray(), True
-    size = int(announced) if announced.isdigit() else 0
-    while more and size <= limit:
+    while more and len(body) <= limit:
         message = await receive()
         if message["type"] == "http.disconnect":
             return None
         body += message.get("body", b"")
-        size, more = len(body), message.get("more_body", False)
-    if size > limit:
-        raise ValueError(f"The body is larger than {limit} bytes.")
+        more = message.get("more_body", False)
     return bytes(body)
 
 
-def encode_request(scope: Scope, body: bytes) -> bytes:
+def encode_request(scope: Scope, body: bytes, **forwarding: object) -> bytes:
+    """Return the payload of a request. The owner finds ``forwarding`` in the scope, under ``rapid``."""
     head = {name: scope[name] for name in _PLAIN if name in scope}
     head |= {name: scope[name].decode("latin-1") for name in _BINARY if scope.get(name) is not None}
-    return _encode(head, scope["headers"], body)
+    if DENIAL in (scope.get("extensions") or ()):
+        head["extensions"] = {DENIAL: {}}
+    return _encode({**head, "rapid": forwarding}, scope["headers"], body)
 
 
 def decode_request(payload: bytes) -> tuple[Scope, bytes]:
     scope, body = _decode(payload)
     scope |= {name: scope[name].encode("latin-1") for name in _BINARY if name in scope}
     scope |= {name: tuple(scope[name]) for name in ("client", "server") if scope.get(name)}
-    return {**scope, "type": "http", "asgi": {"version": "3.0", "spec_version": "2.3"}}, body
+    return {"type": "http", **scope, "asgi": {"version": "3.0", "spec_version": "2.3"}}, body
 
 
-async def record_response(app: Application, scope: Scope, body: bytes, limit: int, patience: float) -> bytes:
-    """Run an application and return its whole response. After ``patience`` seconds its client disconnects."""
-    unread: list[Message] = [{"type": "http.request", "body": body, "more_body": False}]
-    start: Message = {}
-    response = bytearray()
-    complete = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + patience
+def encode_message(message: Message) -> bytes:
+    """Return any message of a connection as a payload, whose body is its ``body``, ``bytes`` or ``text``."""
+    head = {name: value for name, value in message.items() if name != "headers"}
+    for name in ("body", "bytes", "text"):
+        if (content := head.get(name)) is not None:
+            del head[name]
+            head["content"] = name
+            body = content.encode(errors="surrogatepass") if name == "text" else content
+            return _encode(head, message.get("headers"), body)
+    return _encode(head, message.get("headers"), b"")
 
-    async def receive() -> Message:
-        if unread:
-            return unread.pop()
-        with suppress(TimeoutError):
-            async with asyncio.timeout_at(deadline):
-                await complete.wait()
+
+def decode_message(payload: bytes) -> Message:
+    message, body = _decode(payload)
+    if (name := message.pop("content", None)) is not None:
+        message[name] = body.decode(errors="surrogatepass") if name == "text" else body
+    return message
+
+
+class _Recorder:
+    """The ``receive`` and ``send`` of an ordinary request, whose response is buffered."""
+
+    def __init__(self, body: bytes, limit: int, gone: asyncio.Event, watch: Callable[[], None]) -> None:
+        self.start: Message = {}
+        self.body = bytearray()
+        self.is_complete = False
+        self._unread: list[Message] = [{"type": "http.request", "body": body, "more_body": False}]
+        self._limit = limit
+        self._gone = gone
+        self._watch = watch
+
+    async def receive(self) -> Message:
+        if self._unread:
+            return self._unread.pop()
+        if not self._gone.is_set():  # without a wait otherwise: is_disconnected() cancels any
+            self._watch()
+            await self._gone.wait()
         return {"type": "http.disconnect"}
 
-    async def send(message: Message) -> None:
+    async def send(self, message: Message) -> None:
         if message["type"] == "http.response.start":
-            start.update(message, headers=list(message.get("headers", ())))
+            self.start.update(message, headers=list(message.get("headers", ())))
         elif message["type"] == "http.response.body":
-            response.extend(message.get("body", b""))
-            more = message.get("more_body", False)
-            if len(response) > limit:
+            self.body += message.get("body", b"")
+            if len(self.body) > self._limit:
                 raise StateError(
-                    f"the response exceeds body_limit={limit}: raise it, or mark it with stream="
+                    f"the response exceeds body_limit={self._limit}: raise it, or mark it with stream="
                 )
-            if more and (loop.time() > deadline or header(start, b"content-type").startswith(EVENT_STREAM)):
-                raise StateError("a stream cannot be forwarded: mark its request with stream=")
-            if not more:
-                complete.set()
+            if not message.get("more_body", False):
+                self.is_complete = True
+                self._gone.set()
+            elif header(self.start, b"content-type").startswith(EVENT_STREAM):
+                raise StateError("this response is a stream: mark its request with stream=")
+            elif self._gone.is_set():
+                raise ConnectionResetError("the client has disconnected")
 
+
+async def record_response(
+    app: Application, scope: Scope, body: bytes, limit: int, gone: asyncio.Event, watch: Callable[[], None]
+) -> bytes:
+    """Run an application and return its whole response.
+
+    ``gone`` is set once nobody waits for that. ``watch`` is called whenever the application waits for it.
+    """
+    response = _Recorder(body, limit, gone, watch)
     try:
-        await app(scope, receive, send)
+        await app(scope, response.receive, response.send)
     except Exception as error:
-        if not complete.is_set():
+        if response.is_complete:
+            asyncio.get_running_loop().call_exception_handler(
+                {"message": "Exception in ASGI application after its response", "exception": error}
+            )
+        elif not (gone.is_set() and isinstance(error, ConnectionResetError)):
             raise
-        loop.call_exception_handler(
-            {"message": "Exception in ASGI application after its response", "exception": error}
-        )
-    if not complete.is_set():
-        raise StateError("the application returned without finishing its response")
-    return _encode({"status": start["status"]}, start["headers"], bytes(response))
+    if response.is_complete:
+        return _encode({"status": response.start["status"]}, response.start["headers"], bytes(response.body))
+    if gone.is_set():
+        return _encode({"status": 504}, UNKNOWN, b"The request may have been executed.")
+    raise StateError("the application returned without finishing its response")
+
+
+def report(error: BaseException) -> None:
+    """Log an exception of the application that no server will see."""
+    log.report(logging.ERROR, "a forwarded request failed", exc_info=error)
 
 
 async def replay_response(payload: bytes, send: Send) -> None:
@@ -114,7 +165,7 @@ async def respond(scope: Scope, send: Send, status: int, text: str, headers: Hea
     """Answer a request, or the handshake of a WebSocket, with plain text."""
     kind = "http.response"
     if scope["type"] == "websocket":
-        kind = "websocket.http.response"
+        kind = DENIAL
         if kind not in (scope.get("extensions") or ()):  # this server can only refuse, with 403
             await send({"type": "websocket.close"})
             return
@@ -124,13 +175,15 @@ async def respond(scope: Scope, send: Send, status: int, text: str, headers: Hea
     await send({"type": f"{kind}.body", "body": body})
 
 
-def _encode(head: dict[str, Any], headers: Headers, body: bytes) -> bytes:
-    pairs = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in headers]
-    return json.dumps({**head, "headers": pairs}).encode() + b"\n" + body
+def _encode(head: dict[str, Any], headers: Headers | None, body: bytes) -> bytes:
+    if headers is not None:
+        head["headers"] = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in headers]
+    return json.dumps(head).encode() + b"\n" + body
 
 
 def _decode(payload: bytes) -> tuple[dict[str, Any], bytes]:
     line, _, body = payload.partition(b"\n")
     head = json.loads(line)
-    head["headers"] = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in head["headers"]]
+    if "headers" in head:
+        head["headers"] = [(key.encode("latin-1"), value.encode("latin-1")) for key, value in head["headers"]]
     return head, body

@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 TIMER_RESOLUTION = 0.0002
 """Seconds by which a deadline must move to set the timer again. It is converted between two clocks, so the
 same deadline gives a slightly different time after each input."""
+RANDOM_PORT = "a voter has a random port: when most voters are killed, their successors cannot join"
+RANDOM_PORT_REMEDY = "give it a fixed port, votes=False, or seeds=rapid.discovery.directory(...)"
 
 
 def uncancellable_future() -> Future[Any]:
@@ -303,6 +305,8 @@ class Driver:
             self._core = self._make(me, random.Random(self.environment.random.getrandbits(128)))
             if self._registration is not None:
                 self._registration.register(me)
+            elif options.votes and options.seeds and not (listen.port or (advertise and advertise.port)):
+                log.warning(RANDOM_PORT, local=str(me), remedy=RANDOM_PORT_REMEDY)
             await transport.serve(me)
             self._bound.set_result(me)
             await self._stopping.wait()

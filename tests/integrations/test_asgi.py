@@ -26,9 +26,9 @@ SETTINGS = rapid.Settings.local(probe_interval=1.0, probe_timeout=1.0)
 class Connection:
     """The server's side of one ASGI connection."""
 
-    def __init__(self, app: Any, scope: dict[str, Any], first: str) -> None:
+    def __init__(self, app: Any, scope: dict[str, Any], first: str, window: int = 0) -> None:
         self.inbox: asyncio.Queue[Any] = asyncio.Queue()
-        self.outbox: asyncio.Queue[Any] = asyncio.Queue()
+        self.outbox: asyncio.Queue[Any] = asyncio.Queue(window)
         self.inbox.put_nowait({"type": first})
         self.task = asyncio.create_task(app(scope, self.inbox.get, self.outbox.put))
 
@@ -47,6 +47,7 @@ class Replica:
             network.address(), seeds=seeds, settings=SETTINGS, metadata={"url": f"http://{name}:8000"}
         )
         self.app = FastAPI(lifespan=self._live)
+        options.pop("routes", lambda _: None)(self)
         options |= {"key": "/t/{key}", "shards": 2, "even": True, "body_limit": 1000}
         self.app.add_middleware(ShardMiddleware, save=self._save, restore=self._restore, **options)
         self._add_routes(self.app)

@@ -77,7 +77,7 @@ class Block:
             for number, (at, known) in enumerate(sender.published):
                 if at > max(self.entered, told) and self in known:
                     assert (sender.number, number) in got, (
-                        f"block {self.number}: silent gap at message {number} of block {sender.number}, at {at}"
+                        f"block {self.number}: silent gap at {number} of block {sender.number}, at {at}"
                     )
 
 

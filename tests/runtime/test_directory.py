@@ -1,6 +1,7 @@
 """Members find each other through a directory, and go on when any of them end."""
 
 import asyncio
+import logging
 import os
 import shutil
 from contextlib import AsyncExitStack
@@ -9,6 +10,7 @@ import pytest
 
 import rapid
 from rapid import discovery
+from rapid.log import flush
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.runtime.directory import Registration
 
@@ -113,3 +115,12 @@ async def test_a_directory_that_cannot_be_made_is_named(start, tmp_path):
         await start()
     with pytest.raises(rapid.SettingsError):
         discovery.directory("")
+
+
+async def test_only_a_voter_that_could_not_come_back_is_warned(start, caplog):
+    caplog.set_level(logging.WARNING, "rapid")
+    seed = await start()
+    for votes in (False, True):
+        async with rapid.Cluster("127.0.0.1:0", seeds=[seed.endpoint], votes=votes, settings=seed.settings):
+            flush()
+            assert ("a voter has a random port" in caplog.text) == votes
