@@ -196,7 +196,7 @@ class Node:
         self._advance(now)
         state = self._parts.state
         if isinstance(state, Membership):
-            state.epoch._quorum_check.ended(node_ids)
+            state.epoch.on_ended(node_ids)
         elif state.attempt is not None and state.attempt.former is not None:
             state.attempt.former.record_ended(node_ids)
         settle(self._parts, now)
