@@ -91,7 +91,7 @@ class Admin:
         self._guard = guard
         self._exposition = exposition
         self._placement = placement
-        self._work = WorkSurvey(member.survey_work)
+        self._work = WorkSurvey(member.survey_work, record.workers)
         self._streams = 0
         """The number of open event streams."""
         self._run = secrets.token_hex(4)
@@ -160,7 +160,10 @@ class Admin:
     async def work(self, request: Request) -> Response:
         view = self._record.view
         try:
-            return JSONResponse({"work": {} if view is None else await self._work.read(view)})
+            answer: dict[str, Any] = {"work": {} if view is None else await self._work.read(view)}
+            if abandoned := self._record.workers.abandoned:
+                answer["without_worker"] = abandoned
+            return JSONResponse(answer)
         except StateError as problem:
             return _error_response(503, str(problem))
 

@@ -34,6 +34,7 @@ let answered = false;              // whether `view` comes from the agent
 let placement = { members: {}, unplaced: [], moves: [] };  // the answer to GET /placement, if the agent has one
 let health = {};                   // the answer to GET /livez, which can change without an event
 let work = new Map();              // endpoint -> its blocks of work, or null without an answer; from GET /work
+let abandoned = [];                // the blocks whose last worker has gone; from GET /work
 const reports = new Map();         // node id and kind -> the reports about one process
 const tiles = new Map();           // node id -> the element of a member
 
@@ -126,7 +127,7 @@ async function refreshWork() {
   const request = ++workRequests;
   const answer = await ask("work").catch(() => null);
   if (request !== workRequests) return;
-  if (answer) work = new Map(Object.entries(answer.work));
+  if (answer) [work, abandoned] = [new Map(Object.entries(answer.work)), answer.without_worker ?? []];
   drawSoon();
   // items start and fail without a new view, while the first offer of work always brings one
   if (connected && (work.size || !answer)) setTimeout(() => request === workRequests && refreshWork(), RETRY);
@@ -158,6 +159,13 @@ const subjectsOf = member => view.rings.map(ring => ring.at(ring.indexOf(member)
 const isPlaced = () => placement.version === view.version && placement.cluster_id === view.cluster_id;
 const placedOn = endpoint => placement.members[endpoint] ?? [];
 const reporters = report => unique([...report.rings.values()].map(alert => alert.observer));
+
+// Keep the direction of a name inside it, also within a line of plain text. Characters that would end the isolation are escaped.
+function isolated(name) {
+  if (!/[\u0590-\u08ff\u200e\u200f\u202a-\u202e\u2066-\u2069\ufb1d-\ufdff\ufe70-\ufeff\u{10800}-\u{10fff}\u{1e800}-\u{1efff}]/u.test(name)) return name;
+  const escape = mark => `\\u${mark.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return `\u2068${name.replace(/[\n\r\x1c-\x1e\x85\u2029\u2066-\u2069]/g, escape)}\u2069`;
+}
 
 // A member works if this agent observes it without reporting it, or another working member does. All others have failed,
 // also those whose observers have all failed too, so that nobody is left to report them.
@@ -305,7 +313,7 @@ function drawKeys() {
 function groups() {
   const found = new Map();
   for (const member of view.members) {
-    const value = key ? (Object.hasOwn(member.metadata, key) ? member.metadata[key] : `no ${key}`) : "all";
+    const value = key ? (Object.hasOwn(member.metadata, key) ? member.metadata[key] : `no ${isolated(key)}`) : "all";
     found.set(value, [...(found.get(value) ?? []), member]);
   }
   const common = [...found].sort((a, b) => b[1].length - a[1].length);
@@ -335,7 +343,7 @@ function drawMembers(failed) {
       const tile = tiles.get(member.node_id) ?? newTile(member);
       drawTile(tile, member, failed, related);
       const known = [member.endpoint, aboutMember(member), ...placedOn(member.endpoint), ...workOf(member.endpoint, Infinity)].join(" ");
-      tile.hidden = !known.toLowerCase().includes(wanted);
+      tile.hidden = !known.replace(/[\u2068\u2069]/g, "").toLowerCase().includes(wanted);
       found += !tile.hidden;
     }
   }
@@ -358,24 +366,24 @@ function relatives() {
 
 const aboutMember = (member, except) => [
   view.someVote && member.votes && "voter",
-  Object.entries(member.metadata).filter(([name]) => name !== except).map(([name, value]) => `${name}=${value}`).join(" "),
+  Object.entries(member.metadata).filter(([name]) => name !== except).map(([name, value]) => `${isolated(name)}=${isolated(value)}`).join(" "),
 ].filter(Boolean).join(", ");
 
 // List the items placed on a member, shortened after `most`
 function holds(endpoint, most) {
-  const items = placedOn(endpoint);
+  const items = placedOn(endpoint).map(isolated);
   const rest = items.length - most;
   return rest > 1 ? `${items.slice(0, most).join(", ")} and ${rest} more` : items.join(", ");
 }
 
-const titleOf = block => block.name || block.kind;
+const titleOf = block => isolated(block.name || block.kind);
 
 // Return a line for each block that has items on a member, with at most `most` of them named
 function workOf(endpoint, most) {
   const blocks = work.get(endpoint);
   if (blocks === null) return ["work: no answer"];
   return (blocks ?? []).filter(block => block.owned || block.running || block.hung).map(block => {
-    const names = [...block.sample].sort(order.compare).slice(0, most);
+    const names = [...block.sample].sort(order.compare).slice(0, most).map(isolated);
     const rest = block.running - names.length;
     const items = block.kind === "singleton" || !names.length ? "" : `: ${names.join(", ")}${rest ? ` and ${rest} more` : ""}`;
     const waiting = block.owned - block.running - block.failing;
@@ -571,6 +579,7 @@ function drawWork() {
     }
   }
   const items = [...blocks.keys()].sort().map(id => workItem(blocks.get(id)));
+  items.push(...abandoned.map(abandonedItem));
   const silent = [...work.values()].filter(statuses => statuses === null).length;
   if (silent) items.push(element("li", "problem", `No answer from ${plural(silent, "member")}`));
   byId("work").hidden = !items.length;
@@ -592,6 +601,11 @@ function workItem(statuses) {
     element("span", "problem", problems.join(", ")));
 }
 
+function abandonedItem(block) {
+  return element("li", "", element("b", "", titleOf(block)), " ", element("span", "problem", "without a worker"), " ",
+    element("span", "quiet", `since ${clock(block.t)}; the last one was `, link(block.endpoint)));
+}
+
 function drawPlacement() {
   byId("placement").hidden = !("placement" in document.body.dataset);
   const { version, unplaced, moves, problem } = placement;
@@ -599,7 +613,7 @@ function drawPlacement() {
   const late = isPlaced() ? "" : ` View ${view.version} is not placed yet.`;
   const words = version ? `${moves.length ? plural(moves.length, "move") : "Nothing moved"} for view ${version}.` : "";
   put("placed", problem || `${words}${missing}${late}`.trim());
-  const items = moves.slice(0, CHANGES).map(({ item, before, after, reason }) => element("li", "", element("b", "", item),
+  const items = moves.slice(0, CHANGES).map(({ item, before, after, reason }) => element("li", "", element("b", "", isolated(item)),
     element("span", "", ...(before === null ? [] : [link(before), " → "]), link(after)), element("span", "quiet", reason)));
   const signature = JSON.stringify(moves);
   if (byId("moves").signature === signature) return;
@@ -611,12 +625,29 @@ function drawPlacement() {
 let newest = 0;  // the time of the newest change in the list
 function drawHistory() {
   const list = byId("changes");
-  const added = changes.filter(change => change.t > newest).slice(-CHANGES);
+  const added = changes.filter(change => change.t > newest);
   if (!added.length) return;
-  if (newest) put("news", added.slice(-3).map(change => sentence(change)).join(" "));
+  const news = added.filter(change => !isRoutine(change));
+  if (newest && news.length) put("news", news.slice(-3).map(change => sentence(change)).join(" "));
   newest = added.at(-1).t;
-  list.prepend(...added.map(historyItem).reverse());
+  for (const change of added) {
+    // a run of routine views shares one row
+    const first = isRoutine(change) ? list.firstChild?.firstRoutine : undefined;
+    if (first !== undefined) list.firstChild.remove();
+    list.prepend(isRoutine(change) ? routineItem(change, first ?? change.version) : historyItem(change));
+  }
   while (list.children.length > CHANGES) list.lastChild.remove();
+}
+
+const isRoutine = change => Boolean(change.view) && change.skipped === undefined
+  && !Object.values(partsOf(change)).some(endpoints => endpoints.length);
+
+function routineItem(change, first) {
+  const item = historyItem(change);
+  if (first !== change.version) item.querySelector("strong").textContent = `Views ${first} to ${change.version}`;
+  item.lastChild.replaceWith(element("p", "quiet", "No member changed: ticks of schedules, placement plans or epoch resets."));
+  item.firstRoutine = first;
+  return item;
 }
 
 const partsOf = change => ({ joined: change.joined, failed: failedIn(change), left: change.left, updated: change.updated });

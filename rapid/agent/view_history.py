@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from rapid.agent.reports import Report, as_alert, as_report
+from rapid.agent.work_survey import Workers
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import Endpoint
@@ -45,6 +46,7 @@ class ViewHistory:
         """The state of the member after the changes so far."""
         self.changes: deque[Report] = deque(maxlen=VIEWS)
         """The latest changes, in order."""
+        self.workers = Workers()
         self._removals: deque[dict[str, Any]] = deque(maxlen=REMOVALS)
         self._alerts: dict[Origin, list[tuple[float, Alert]]] = {}
         self._since: dict[Endpoint, int] = {}
@@ -67,6 +69,7 @@ class ViewHistory:
     def changed(self, change: Change) -> Report:
         """Add the next change, and return its report."""
         report = as_report(change, self.view)
+        self._make_room()
         self.changes.append(report)
         self.state = self.state.after(change)
         match change:
@@ -123,6 +126,13 @@ class ViewHistory:
             "failure_detector": self.failure_detector,
         }
 
+    def _make_room(self) -> None:
+        """Drop a view that changed no member, so that the ticks of a schedule do not displace the others."""
+        if len(self.changes) == VIEWS:
+            routine = [at for at, change in enumerate(self.changes) if _is_routine(change)]
+            if len(routine) > VIEWS // 2:
+                del self.changes[routine[0]]
+
     def _known_spelling(self, endpoint: Endpoint) -> Endpoint:
         """Return the address as its member writes it, which may differ in letter case."""
         known = [member.endpoint for member in self.view.members] if self.view is not None else []
@@ -136,6 +146,7 @@ class ViewHistory:
     def _record_removals(self, t: float, view: View, removed: Iterable[Removal], *, skipped: int) -> None:
         """Store each removal with its alerts, and drop the other alerts about the previous view."""
         before, self.view = self.view, view
+        self.workers.follow(view)
         alerts: dict[tuple[Endpoint, bytes], list[tuple[float, Alert]]] = {}
         if before is not None:
             for t_alert, alert in self._alerts.pop((before.cluster_id, before.version), []):
@@ -171,6 +182,11 @@ class ViewHistory:
             # the view in which it joined is unknown
             self._since.pop(member.endpoint, None)
         return change.removed
+
+
+def _is_routine(change: Report) -> bool:
+    is_next_view = "view" in change and "skipped" not in change
+    return is_next_view and not (change["joined"] or change["removed"] or change["updated"])
 
 
 def _apply_withdrawal(kept: Iterable[tuple[float, Alert]], withdrawal: Alert) -> list[tuple[float, Alert]]:

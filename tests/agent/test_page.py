@@ -468,7 +468,48 @@ async def test_the_page_shows_which_member_owns_which_work() -> None:
         await text(page, "#found", "1 of 4")
         stub.work = {}
         stub.change(left=[at(1), at(2), at(3)])
-        await expect(page.locator("#work")).to_be_hidden()
+        await expect(page.locator("#blocks .problem")).to_have_text(["without a worker"] * 2)
+        await page.reload()
+        await expect(page.locator("#blocks b")).to_have_text(["tenants", "backup"])
+        stub.work = {at(0): (block("tenants", "t1"),)}
+        stub.change()
+        await expect(page.locator("#blocks li")).to_contain_text(["1 of 6 shards", "backup without a worker"])
         stub.status = replace(stub.status, reason="cluster ab outranks this one", outranked_by="ab")
         await text(page, "#state", "Second cluster")
         await contains(page, "#advice", "Cluster ab outranks this one.")
+
+
+LEFT_OF = """([selector, word]) => {
+    const text = document.querySelector(selector).firstChild, range = new Range();
+    range.setStart(text, text.data.indexOf(word));
+    range.setEnd(text, text.data.indexOf(word) + 1);
+    return range.getBoundingClientRect().left;
+}"""
+FITS = "[document.body, byId('members'), byId('grid')].every(one => one.scrollWidth <= one.clientWidth)"
+
+
+async def test_long_text_direction_marks_and_ticks_displace_nothing() -> None:
+    stub = Stub()
+    metadata = {"a" * 300: "b" * 3000} | {f"key{number}": "value" for number in range(80)}
+    stub.change(
+        [member(0), member(1, metadata=metadata), member(2, metadata={"a": "\u2069\u202e1", "x": "y"})]
+    )
+    stub.work = {at(2): (block("\u202ename", "p", "q"), block("other", "r"))}
+    for _ in range(600):
+        stub.change()
+    async with shown(stub) as page:
+        rows = page.locator("#changes > li")
+        await playwright.expect(rows).to_contain_text(["to 601 3 membersNo member changed", "View 1"])
+        await count(page, "#changes > li", 2)
+        await count(page, "#blocks li", 2)
+        here = f".tile[data-endpoint='{at(2)}']"
+        for selector, first, second in ((f"{here} .runs", "p", "q"), (f"{here} .more", "x", "y")):
+            assert await page.evaluate(LEFT_OF, [selector, first]) < await page.evaluate(
+                LEFT_OF, [selector, second]
+            )
+        before = await page.locator("#work").bounding_box()
+        await tile(page, at(1)).click()
+        await contains(page, "#facts", "key79")
+        assert (await page.locator("#facts dd").first.bounding_box())["width"] > 150
+        assert (await page.locator("#work").bounding_box())["height"] > before["height"] - 2
+        assert await page.evaluate(FITS)
