@@ -69,6 +69,7 @@ CONDA ?= $(firstword $(shell command -v micromamba; command -v mamba; command -v
 KUBERNETES_VERSION ?= 1.34.3
 KUBERNETES := $(abspath $(SERVERS))/kubernetes-$(KUBERNETES_VERSION)
 PROMETHEUS := $(abspath $(SERVERS))/prometheus
+PYTORCH := $(abspath $(SERVERS))/pytorch
 OPENSSH := $(abspath $(SERVERS))/openssh
 
 .PHONY: help install quick demo bench-smoke service-discovery datastore exclusive test coverage verify network fuzz mutants docs reference package other-python compat lint format types proto clean
@@ -89,6 +90,7 @@ help:
 	@echo "make network      processes on broken networks; needs root on Linux, iproute2 and nftables"
 	@echo "make many-hosts   benchmarks on six hosts in namespaces, over SSH; needs root on Debian or Ubuntu"
 	@echo "make kubernetes   the manifest under a real control plane; needs root on Linux, and micromamba or conda"
+	@echo "make torchrun     real training through faults, beside c10d; BACKENDS=rapid, OPTIONS=--help; needs root on Linux, and micromamba or conda"
 	@echo "make postgres     placement with its tables in a real PostgreSQL server; installs Debian's as root"
 	@echo "make linearizability  calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux"
 	@echo "make prometheus   a real Prometheus discovers and scrapes a cluster; tests of the alert rules"
@@ -214,6 +216,18 @@ linearizability: $(VENV)/.installed-dev
 
 prometheus: $(VENV)/.installed-dev prometheus-servers
 	PATH="$$PATH:$(PROMETHEUS)/usr/bin" $(BIN)/python -m pytest -m prometheus $(PYTEST_FLAGS) tests/deploy
+
+.PHONY: torchrun
+torchrun: $(PYTORCH)/.installed
+	$(PYTORCH)/bin/python -m pytest --quiet --noconftest --config-file /dev/null --rootdir . -p no:cacheprovider tests/torchrun/test_handler.py
+	$(PYTORCH)/bin/python -m benchmarks.torchrun $(addprefix --backends ,$(BACKENDS)) $(OPTIONS)
+
+$(PYTORCH)/.installed: pyproject.toml
+	@test -n "$(CONDA)" || { echo "PyTorch comes from conda-forge: install micromamba, mamba or conda" >&2; exit 1; }
+	test -x $(PYTORCH)/bin/torchrun || $(CONDA) create --quiet --yes --prefix $(PYTORCH) --override-channels \
+		--channel conda-forge python=3.12 'pytorch=2.13=cpu_generic*' pip
+	$(PYTORCH)/bin/python -m pip --disable-pip-version-check --quiet install --editable . pytest
+	@touch $@
 
 prometheus-servers: $(if $(shell command -v prometheus >/dev/null && command -v promtool; true),,$(PROMETHEUS)/.installed)
 

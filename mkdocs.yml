@@ -48,6 +48,7 @@ nav:
       - messages.md
       - applications.md
       - placement.md
+      - torchrun.md
       - testing.md
   - Run:
       - operating.md

@@ -8,6 +8,8 @@ from typing import Protocol, TypeAlias, overload
 
 from rapid.errors import SettingsError
 
+__all__ = ["Duration", "require_seconds", "to_seconds"]
+
 
 class TimeDelta(Protocol):
     """A ``datetime.timedelta``. The protocol core uses this module, and may not import ``datetime``."""

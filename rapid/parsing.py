@@ -119,7 +119,7 @@ def _split_items(text: str) -> list[str]:
 
 
 def _is_balanced(text: str) -> bool:
-    return text.count("[") == text.count("]")
+    return len(text.replace("[", "")) == len(text.replace("]", ""))
 
 
 def parse_json(text: str) -> object:

@@ -23,7 +23,7 @@ from .blocks import PAGES, ROOT, Block, commands
 CONFIGURATION = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 PROJECT = CONFIGURATION["project"]
 KNOWN = {".", "cd", "curl", "docker", "git", "journalctl", "kill", "kubectl", "podman", "printf", "systemctl"}
-KNOWN |= {"celery", "chrt", "export", "gunicorn", "mkdocs", "openssl", "sqlite3", "uvicorn"}
+KNOWN |= {"celery", "torchrun", "chrt", "export", "gunicorn", "mkdocs", "openssl", "sqlite3", "uvicorn"}
 """Programs of others, which are taken as they are."""
 INSTALLABLE = re.compile(
     rf"(?:\.|dist/rapid_membership-{__version__}-py3-none-any\.whl|rapid-membership(?=\S* @ git\+))"

@@ -9,6 +9,7 @@ import rapid
 
 NEEDS_NUMPY = "rapid.declarative"
 """Its solver needs numpy, which was built for the system that this runs on, and may not load."""
+NEEDS_TORCH = "rapid.torchrun.handler"
 
 
 def failed(name: str) -> None:
@@ -20,6 +21,6 @@ def failed(name: str) -> None:
 if __name__ == "__main__":
     names = [module.name for module in walk_packages(rapid.__path__, "rapid.", onerror=failed)]
     for name in names:
-        if name != NEEDS_NUMPY:
+        if name not in (NEEDS_NUMPY, NEEDS_TORCH):
             import_module(name)
     print(len(names))

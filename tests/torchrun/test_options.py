@@ -1,0 +1,54 @@
+"""The options of the torchrun backend, and its entry point."""
+
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from rapid import Endpoint, SettingsError
+from rapid.torchrun.options import Options
+
+
+def test_options_reach_the_member():
+    conf = {
+        "timeout": 900,
+        "votes": "False",
+        "settings": "wan",
+        "lease": "1m",
+        "k": "12",
+        "join_timeout": "2h",
+    }
+    options = Options("job", "a:1, b,[::1],", 2, 8, conf)
+    assert options.seeds == [Endpoint("a", 1), Endpoint("b", 7400), Endpoint("::1", 7400)]
+    settings = options.member["settings"]
+    assert (settings.lease, settings.k, settings.probe_interval) == (60, 12, 5)
+    assert (options.join_timeout, options.member["votes"], options.member["cluster_name"]) == (
+        7200,
+        False,
+        "job",
+    )
+
+
+@pytest.mark.parametrize(
+    ("conf", "message"),
+    [
+        ({"is_host": "1"}, "is_host: unknown key in --rdzv-conf; expected .*join_timeout"),
+        ({"votes": "maybe"}, "votes: 'maybe': expected true or false"),
+        ({"last_call_timeout": "soon"}, "last_call_timeout: 'soon': expected a number of seconds"),
+        ({"tls_ca": "ca.pem"}, "tls: incomplete"),
+        ({"settings": "fast"}, "expected lan, wan or local"),
+    ],
+)
+def test_an_invalid_option_is_named(conf, message):
+    with pytest.raises(SettingsError, match=message):
+        Options("job", "a:1", 1, 1, conf)
+
+
+def test_the_entry_point_loads_nothing_of_the_library():
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
+    target = project["entry-points"]["torchrun.handlers"]["rapid"]
+    program = f"import pkgutil, sys; assert callable(pkgutil.resolve_name({target!r})()); print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert not {"asyncio", "grpc", "structlog", "torch", "rapid"} & set(loaded)
