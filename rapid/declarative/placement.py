@@ -14,6 +14,7 @@ from rapid.declarative.plan import Plan
 from rapid.declarative.policy import PolicySource
 from rapid.declarative.stored import create_tables, require_format
 from rapid.declarative.tables import Snapshot
+from rapid.durations import Duration, require_seconds
 from rapid.protocol.lease.offers import is_idle
 from rapid.runtime.thread_calls import keep_block_open
 from rapid.views.token import FencingToken
@@ -54,12 +55,12 @@ class Placement:
         policy: PolicySource,
         *,
         columns: Mapping[str, int | str],
-        deadline: float = 1.0,
+        deadline: Duration = 1.0,
     ) -> None:
         self._members = MemberRows(columns)
         self._connection = connection
         self._db = adapt(connection)
-        self._deadline = deadline
+        self._deadline = require_seconds("deadline", deadline)
         self._model = Model(connection, policy)
         if not self._db.defers_foreign_keys:
             self._model._reject_views_of_members()

@@ -10,7 +10,8 @@ from typing import Any, TypedDict, Unpack
 from urllib.parse import quote, unquote
 
 import rapid
-from rapid.arguments import require_bool, require_callable, require_number, require_whole
+from rapid.arguments import require_bool, require_callable, require_whole
+from rapid.durations import Duration, require_seconds
 from rapid.errors import HandlerError, NotExecuted, OutcomeUnknown, Overloaded, SettingsError, StateError
 from rapid.integrations.asgi_keys import path_key, route_path
 from rapid.integrations.asgi_messages import (
@@ -55,10 +56,10 @@ class _ShardOptions(TypedDict, total=False):
     drain: Callable[[Any, rapid.FencingToken], Awaitable[object]]
     ring: Callable[[rapid.View], rapid.HashRing]
     even: bool
-    handoff_timeout: float
-    retry: float | None
+    handoff_timeout: Duration
+    retry: Duration | None
     move_after: int | None
-    hung_after: float
+    hung_after: Duration
     move_when_hung: bool
 
 
@@ -116,7 +117,7 @@ class ShardMiddleware:
         run: Callable[[Any, rapid.FencingToken], Awaitable[object]] | None = None,
         stream: Callable[[Scope], bool] | None = None,
         redirect: bool = True,
-        timeout: float = 30.0,
+        timeout: Duration = 30.0,
         body_limit: int = 16 * 1024 * 1024,
         **options: Unpack[_ShardOptions],
     ) -> None:
@@ -126,7 +127,7 @@ class ShardMiddleware:
         self._is_stream = _accepts_events if stream is None else stream
         require_callable("stream", self._is_stream, "a function of the scope")
         require_bool("redirect", redirect)
-        require_number("timeout", timeout)
+        timeout = require_seconds("timeout", timeout)
         if not timeout > 0:
             raise SettingsError("timeout", f"{timeout} s; take more than 0")
         require_whole("body_limit", body_limit, 0, _BODY_LIMIT)

@@ -7,8 +7,9 @@ from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol, Self, TypeVar, runtime_checkable
 
-from rapid.arguments import require_callable, require_timeout, require_whole
+from rapid.arguments import require_callable, require_whole
 from rapid.cluster import Cluster
+from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.settings import Settings
@@ -158,7 +159,7 @@ class Network:
     async def until(
         self,
         condition: Callable[[], Result],
-        timeout: float | None = 30.0,  # noqa: ASYNC109 - the error describes the members
+        timeout: Duration | None = 30.0,  # noqa: ASYNC109 - the error describes the members
     ) -> Result:
         """Wait until ``condition()`` returns a true value, and return that value.
 
@@ -166,7 +167,7 @@ class Network:
             WaitTimeout: That took longer than ``timeout`` seconds. The message has the state of each member.
         """
         require_callable("condition", condition, "a function without arguments")
-        require_timeout(timeout)
+        timeout = to_seconds("timeout", timeout)
         loop = asyncio.get_running_loop()
         began = loop.time()
         while not (result := condition()):
