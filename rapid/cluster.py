@@ -16,8 +16,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, NoReturn, Self
 
 from rapid import deprecated
-from rapid.arguments import require_bool, require_callable, require_number, require_timeout, require_whole
-from rapid.durations import Duration, to_seconds
+from rapid.arguments import require_bool, require_callable, require_whole
+from rapid.durations import Duration, require_seconds, to_seconds
 from rapid.errors import (
     BindError,
     EndpointError,
@@ -380,7 +380,7 @@ class Cluster:
         *,
         metadata: Mapping[str, str] | None = None,
         votes: bool | None = None,
-        timeout: float | None = None,  # noqa: ASYNC109 - the calls of rapid.blocking cannot be cancelled
+        timeout: Duration | None = None,  # noqa: ASYNC109 - the calls of rapid.blocking cannot be cancelled
     ) -> View:
         """Change this member's metadata, or whether it votes.
 
@@ -408,7 +408,7 @@ class Cluster:
                 member, which has to vote; or some members run a version of this library without updates.
             WaitTimeout: No view has had the update in time.
         """
-        require_timeout(timeout)
+        timeout = to_seconds("timeout", timeout)
         if metadata is not None:
             metadata = checked_metadata(metadata)
         if votes is not None:
@@ -571,7 +571,7 @@ class Cluster:
         self,
         size: int | None = None,
         *,
-        timeout: float | None = None,  # noqa: ASYNC109 - what it raises says how far it got
+        timeout: Duration | None = None,  # noqa: ASYNC109 - what it raises says how far it got
         predicate: Callable[[View], bool] | None = None,
     ) -> View:
         """Wait for a view with enough members.
@@ -590,7 +590,7 @@ class Cluster:
         """
         if size is not None:
             require_whole("size", size, 0)
-        require_timeout(timeout)
+        timeout = to_seconds("timeout", timeout)
         if predicate is not None:
             require_callable("predicate", predicate, "a function of a view")
         if self._feed.closed:
@@ -672,7 +672,7 @@ class Cluster:
 
     async def survey_work(
         self,
-        timeout: float = 2.0,  # noqa: ASYNC109 - members that answer in time are still reported
+        timeout: Duration = 2.0,  # noqa: ASYNC109 - members that answer in time are still reported
     ) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
         """Ask each member that offers exclusive work for its :attr:`work`.
 
@@ -682,7 +682,7 @@ class Cluster:
         Raises:
             StateError: :meth:`start` has not returned, or the member is closed.
         """
-        require_number("timeout", timeout)
+        timeout = require_seconds("timeout", timeout)
         run = self._require_member()
         if not (members := self.view.offers):
             return {}

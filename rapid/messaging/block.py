@@ -11,8 +11,9 @@ from contextvars import copy_context
 from math import inf
 from typing import TYPE_CHECKING, Any, Self
 
-from rapid.arguments import require_callable, require_timeout, require_whole
+from rapid.arguments import require_callable, require_whole
 from rapid.cluster import Cluster
+from rapid.durations import Duration, to_seconds
 from rapid.errors import CallError, HandlerError, NotExecuted, SettingsError, StateError, WaitTimeout
 from rapid.log import log
 from rapid.messaging.exchange import Exchange, is_absent
@@ -186,14 +187,14 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             raise StateError("the member is closed")
         self._exchange.publish(_checked("the payload", payload))
 
-    async def flush(self, timeout: float | None = 10.0) -> None:  # noqa: ASYNC109 - as in rapid.blocking
+    async def flush(self, timeout: Duration | None = 10.0) -> None:  # noqa: ASYNC109 - as in rapid.blocking
         """Wait until each listener has received the messages so far, or is gone. It paces a fast publisher.
 
         Raises:
             WaitTimeout: A listener has not confirmed them in time. They are still being sent.
             StateError: The block is not entered, or has ended meanwhile.
         """
-        require_timeout(timeout)
+        timeout = to_seconds("timeout", timeout)
         self._require_open()
         if not await self._exchange.flush(inf if timeout is None else timeout):
             self._require_open()
@@ -204,7 +205,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self,
         member: Member | Endpoint | str,
         payload: bytes,
-        timeout: float | None = 10.0,  # noqa: ASYNC109 - the error says whether the handler ran
+        timeout: Duration | None = 10.0,  # noqa: ASYNC109 - the error says whether the handler ran
     ) -> bytes:
         """Run the handler of one member, which may be this one, at most once, and return its response.
 
@@ -222,7 +223,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             HandlerError: The handler raised an exception.
             StateError: The block is not entered.
         """
-        require_timeout(timeout)
+        timeout = to_seconds("timeout", timeout)
         self._require_open()
         payload = _checked("the payload", payload)
         at, node_id = (
@@ -239,7 +240,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     async def gather(
         self,
         payload: bytes,
-        timeout: float | None = 10.0,  # noqa: ASYNC109 - members that answer in time are still reported
+        timeout: Duration | None = 10.0,  # noqa: ASYNC109 - members that answer in time are still reported
         *,
         members: Iterable[Member] | None = None,
     ) -> dict[Member, bytes | CallError]:
@@ -253,7 +254,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         Raises:
             StateError: The block is not entered.
         """
-        require_timeout(timeout)
+        timeout = to_seconds("timeout", timeout)
         self._require_open()
         payload = _checked("the payload", payload)
 

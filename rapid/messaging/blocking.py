@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
+from rapid.durations import Duration
 from rapid.errors import CallError
 from rapid.overlay.member import Endpoint, Member
 
@@ -61,16 +62,16 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
         """As :meth:`rapid.messages.publish`; it never blocks."""
         self._messages.publish(payload)
 
-    def flush(self, timeout: float | None = 10.0) -> None:
+    def flush(self, timeout: Duration | None = 10.0) -> None:
         """As :meth:`rapid.messages.flush`."""
         self._wait(lambda: self._messages.flush(timeout))
 
-    def call(self, member: Member | Endpoint | str, payload: bytes, timeout: float | None = 10.0) -> bytes:
+    def call(self, member: Member | Endpoint | str, payload: bytes, timeout: Duration | None = 10.0) -> bytes:
         """As :meth:`rapid.messages.call`."""
         return self._wait(lambda: self._messages.call(member, payload, timeout))
 
     def gather(
-        self, payload: bytes, timeout: float | None = 10.0, *, members: Iterable[Member] | None = None
+        self, payload: bytes, timeout: Duration | None = 10.0, *, members: Iterable[Member] | None = None
     ) -> dict[Member, bytes | CallError]:
         """As :meth:`rapid.messages.gather`."""
         return self._wait(lambda: self._messages.gather(payload, timeout, members=members))

@@ -17,6 +17,7 @@ from typing import Any, NoReturn, TypeVar
 
 from rapid.arguments import require_callable, require_number, require_whole
 from rapid.cluster import Cluster
+from rapid.durations import Duration
 from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
 from rapid.runtime.environment import current, environment
@@ -325,7 +326,7 @@ class VirtualNetwork(Network):
     async def until(
         self,
         condition: Callable[[], Result],
-        timeout: float | None = 120.0,  # noqa: ASYNC109 - the error describes the members
+        timeout: Duration | None = 120.0,  # noqa: ASYNC109 - the error describes the members
     ) -> Result:
         """Wait until ``condition()`` returns a true value, for at most ``timeout`` virtual seconds."""
         return await super().until(condition, timeout)
