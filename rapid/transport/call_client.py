@@ -144,6 +144,7 @@ class LocalLink(Link):
 
     def _reply(self, call: Call, service: Service, kind: int, payload: bytes) -> None:
         service.budget.release(call.size)
+        service.sent(len(payload))
         self._complete(call.id, kind, payload)
 
 

@@ -205,7 +205,7 @@ class Inbox:
     def __init__(self, admit: Callable[[int, int, bytes, int, float], bool]) -> None:
         self._admit = admit
         self._kind = self._id = self._missing = 0
-        self._pieces: bytearray | None = None
+        self._pieces: list[bytes] | None = None
 
     def unpack(self, frame: bytes) -> Iterator[tuple[int, int, bytes]]:
         """Yield the kind, the call id and the payload of each admitted message that this frame completes.
@@ -233,7 +233,7 @@ class Inbox:
             else:
                 self._kind, self._id, self._missing = kind, call_id, size - piece_size
                 if self._admit(kind, call_id, frame[name_at:piece_at], size, patience):
-                    self._pieces = bytearray(frame[piece_at:at])
+                    self._pieces = [frame[piece_at:at]]
 
     def _extend(self, call_id: int, piece: bytes) -> bytes | None:
         """Add a piece to the payload under way, and return the payload once it is complete."""
@@ -242,8 +242,11 @@ class Inbox:
         self._missing -= len(piece)
         if self._pieces is None:
             return None
-        self._pieces += piece
+        if len(self._pieces[-1]) < SMALL_PAYLOAD:  # tiny pieces would take more memory than was admitted
+            piece = self._pieces.pop() + piece
+        self._pieces.append(piece)
         if self._missing:
             return None
-        payload, self._pieces = bytes(self._pieces), None
+        # join() copies without the GIL, so a large payload does not delay the renewal of the lease
+        payload, self._pieces = b"".join(self._pieces), None
         return payload

@@ -42,7 +42,7 @@ class CallServer:
         self.transport = transport
         self.is_member = is_member
         self.services: dict[bytes, Service] = {}
-        self.streams: set[CallerStream] = set()
+        self.streams: dict[CallerStream, None] = {}
 
     def admit(self, name: bytes, size: int) -> Service | tuple[int, bytes]:
         """Reserve room for a request and return its service, or return the reply that refuses it."""
@@ -75,11 +75,11 @@ class CallServer:
             stats["rejected:stream"] += 1
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many members call it at once")
         stream = CallerStream(self, context, sender, node_id)
-        self.streams.add(stream)
+        self.streams[stream] = None
         try:
             await stream.run()
         finally:
-            self.streams.discard(stream)
+            del self.streams[stream]
 
     def _make_room(self) -> bool:
         """Return whether one more stream fits. At the limit, close the one that was idle for longest."""
@@ -210,6 +210,7 @@ class CallerStream:
         self._running.discard(call_id)
         if self.closing:
             service.budget.release(request_size)
+            service.sent(len(payload))
             self._server.transport.stats["dropped:reply"] += 1
             return
         service.budget.size += len(payload) - request_size
@@ -221,6 +222,7 @@ class CallerStream:
 def _release(message: Message) -> None:
     if isinstance(message, _Reply):
         message.service.budget.release(message.size)
+        message.service.sent(message.size)
 
 
 def _identify(context: Any) -> tuple[Endpoint, bytes]:

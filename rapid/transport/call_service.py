@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context
 from functools import partial
-from time import monotonic
-from typing import Any
+from math import inf
+from typing import Any, NamedTuple
 
 from rapid.errors import NotExecuted, OutcomeUnknown, Overloaded
 from rapid.log import log
 from rapid.overlay.member import Endpoint
-from rapid.transport.call_frames import FAILED, OVERLOADED, PAYLOAD_LIMIT, REFUSED, RESPONSE
+from rapid.transport.call_frames import FAILED, OVERLOADED, PAYLOAD_LIMIT, REFUSED, RESPONSE, SMALL_PAYLOAD
 from rapid.transport.mailbox import Mailbox
 
 RECEIVER_CALLS_LIMIT = 4096
 """The most calls of one service that a member holds, from their arrival until their responses are sent."""
 RECEIVER_BYTES_LIMIT = 256 * 1024 * 1024
 """The most bytes of those requests and responses."""
+RESPONSE_WEIGHT = 0.125
+"""The weight of each response in the size that a service expects of the next ones."""
 HANDLERS_PER_TURN = 16
 """Handlers that start in one turn of the application's loop. Timers, lease renewals and responses come
 between the turns, so a backlog of busy handlers does not block them."""
@@ -59,38 +62,95 @@ class Budget:
         )
 
 
-class Service:
-    """A handler and the event loop that it runs on, which is the one that creates the service."""
+class _Request(NamedTuple):
+    sender: Endpoint
+    payload: bytes
+    deadline: float
+    """Until when its handler may start."""
+    reply: Reply
 
-    def __init__(self, name: str, handler: Handler, library: Mailbox) -> None:
+
+class Service:
+    """A handler and the event loop that it runs on, which is the one that creates the service.
+
+    A small request may have a large response, and a handler that has run cannot be refused. So handlers start
+    only while the responses that they are expected to give fit into half of the byte limit. ``dropped`` is
+    called on the library's thread for each response that exceeds the limit all the same.
+    """
+
+    def __init__(self, name: str, handler: Handler, library: Mailbox, dropped: Callable[[], object]) -> None:
         self.name = name
         self.budget = Budget(RECEIVER_CALLS_LIMIT, RECEIVER_BYTES_LIMIT)
         """Used on the library's thread only."""
         self.stopped = False
         self._handler = handler
         self._library = library
+        self._dropped = dropped
         self._application = Mailbox(asyncio.get_running_loop(), HANDLERS_PER_TURN)
         self._context = copy_context()
         self._tasks: set[asyncio.Task[bytes]] = set()
+        self._waiting: deque[_Request] = deque()
+        self._timer: asyncio.TimerHandle | None = None
+        self._expected = 0.0
+        """The usual size of a response."""
+        # each counter has one writer, so the two threads need no lock
+        self._produced = 0
+        """The bytes of all replies so far; written on the application's loop."""
+        self._sent = 0
+        """The bytes of those that have left; written on the library's thread."""
 
     def dispatch(self, sender: Endpoint, payload: bytes, patience: float, reply: Reply) -> None:
         """Run the handler, and call ``reply`` once with the outcome. Called on the library's thread.
 
-        The request is refused when the handler cannot start within ``patience`` seconds.
+        The request is refused when the handler cannot start within ``patience`` seconds. :meth:`sent` must
+        follow each reply.
         """
-        if not self._application.post(self._start, sender, payload, monotonic() + patience, reply):
+        request = _Request(sender, payload, self._library.loop.time() + patience, reply)
+        if not self._application.post(self._arrive, request):
             reply(REFUSED, encode_reason(f"the event loop of service {self.name!r} is closed"))
 
-    def _start(self, sender: Endpoint, payload: bytes, deadline: float, reply: Reply) -> None:
-        if monotonic() > deadline:
-            self._library.post(reply, OVERLOADED, b"it waited half of its timeout for a busy event loop")
-            return
-        if self.stopped:
-            self._library.post(reply, REFUSED, encode_reason(f"service {self.name!r} has stopped"))
-            return
-        task = self._application.loop.create_task(self._run(sender, payload), context=self._context.copy())
-        self._tasks.add(task)
-        task.add_done_callback(partial(self._finish, reply))
+    def sent(self, size: int) -> None:
+        """Take note that a reply has left this member, or never will. Called on the library's thread."""
+        self._sent += size
+        if self._waiting:
+            self._application.post(self._start_waiting)
+
+    def _arrive(self, request: _Request) -> None:
+        self._waiting.append(request)
+        self._start_waiting()
+
+    def _start_waiting(self) -> None:
+        """Start or refuse the waiting requests, in order, as far as there is room for their responses."""
+        waiting, now = self._waiting, self._library.loop.time()
+        while waiting:
+            is_late, has_room = now >= waiting[0].deadline, self._has_room()
+            if not (is_late or has_room or self.stopped):
+                if self._timer is None and waiting[0].deadline < inf:
+                    self._timer = self._application.loop.call_later(waiting[0].deadline - now, self._on_timer)
+                return
+            sender, payload, _, reply = waiting.popleft()
+            if is_late:
+                cause = b"a busy event loop" if has_room else b"earlier responses to be sent"
+                self._reply(reply, OVERLOADED, b"it waited half of its timeout for " + cause)
+            elif self.stopped:
+                self._reply(reply, REFUSED, encode_reason(f"service {self.name!r} has stopped"))
+            else:
+                loop = self._application.loop
+                task = loop.create_task(self._run(sender, payload), context=self._context.copy())
+                self._tasks.add(task)
+                task.add_done_callback(partial(self._finish, reply))
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._start_waiting()
+
+    def _has_room(self) -> bool:
+        expected = self._produced - self._sent + len(self._tasks) * self._expected
+        return expected < self.budget.size_limit / 2
+
+    def _reply(self, reply: Reply, kind: int, payload: bytes) -> None:
+        self._produced += len(payload)
+        self._library.post(reply, kind, payload)
 
     async def _run(self, sender: Endpoint, payload: bytes) -> bytes:
         response = await self._handler(sender, payload)
@@ -105,7 +165,7 @@ class Service:
         if task.cancelled():
             kind, payload = FAILED, encode_reason("the handler was cancelled")
         elif (error := task.exception()) is None:
-            kind, payload = RESPONSE, task.result()
+            kind, payload = self._admit_response(task.result())
         elif isinstance(error, NotExecuted):
             kind, payload = (
                 OVERLOADED if isinstance(error, Overloaded) else REFUSED,
@@ -116,7 +176,16 @@ class Service:
         else:
             log.error("a call failed in its service", service=self.name, exc_info=error)
             kind, payload = FAILED, encode_reason(f"the handler failed: {error!r}")
-        self._library.post(reply, kind, payload)
+        self._reply(reply, kind, payload)
+
+    def _admit_response(self, response: bytes) -> tuple[int, bytes]:
+        """Return the reply for a response. Beyond the limit, where sizes were a surprise, it is dropped."""
+        size, limit = len(response), self.budget.size_limit
+        self._expected += (size - self._expected) * (RESPONSE_WEIGHT if self._expected else 1.0)
+        if size <= SMALL_PAYLOAD or self._produced - self._sent + size <= limit:
+            return RESPONSE, response
+        self._library.post(self._dropped)
+        return FAILED, encode_reason(f"its response was dropped: more than {limit} bytes wait to be sent")
 
 
 def encode_reason(reason: str) -> bytes:

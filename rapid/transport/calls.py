@@ -75,7 +75,7 @@ class Calls:
             StateError: This member already offers the service.
         """
         name, services = _encode_name(service), self._server.services
-        added = Service(service, handler, self._library)
+        added = Service(service, handler, self._library, self._count_dropped)
         if services.setdefault(name, added) is not added:
             raise StateError(f"this member already serves {service!r}; choose another name")
 
@@ -219,6 +219,9 @@ class Calls:
     def _abandon(self, call: Call) -> None:
         if call.link is not None:
             call.link.forget(call.id)
+
+    def _count_dropped(self) -> None:
+        self._transport.stats["dropped:reply"] += 1
 
     def _count_failure(self, error: type[CallError]) -> None:
         stats = self._transport.stats

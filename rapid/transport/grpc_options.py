@@ -26,7 +26,7 @@ SERVER_KEEPALIVE = 60.0
 SERVER_PING_TIMEOUT = 10.0
 """Seconds that the answer to that ping may take."""
 CALL_WINDOW = 2 * 1024 * 1024
-"""Bytes of responses that a peer may send before the caller has read them."""
+"""Bytes that a peer may send on a stream before this member has read them. At 30 ms that is 66 MB/s."""
 
 
 def server_options(settings: Settings, connections: int) -> Options:
@@ -34,6 +34,7 @@ def server_options(settings: Settings, connections: int) -> Options:
     return [
         *_common_options(settings, SERVER_KEEPALIVE, SERVER_PING_TIMEOUT),
         ("grpc.so_reuseport", 0),
+        ("grpc.http2.lookahead_bytes", CALL_WINDOW),
         # a peer needs one stream, and may open the next while it is closing the last
         ("grpc.max_concurrent_streams", 2),
         ("grpc.max_allowed_incoming_connections", connections),
