@@ -70,6 +70,7 @@ class Feed:
         # weak references, so that a reader is released when the application drops it; a dict keeps them
         # in order, so that a run in virtual time repeats
         self._readers: weakref.WeakKeyDictionary[Reader, None] = weakref.WeakKeyDictionary()
+        self._followers: weakref.WeakKeyDictionary[Reader, None] = weakref.WeakKeyDictionary()
         self._priority: weakref.WeakSet[Reader] = weakref.WeakSet()
         self._priority_closed: Future[None] | None = None
         # strong references to readers that are being awaited: an event loop has only weak ones to its tasks
@@ -170,13 +171,16 @@ class Feed:
         self._readers[reader] = None
         if first:
             self._priority.add(reader)
+        else:
+            self._followers[reader] = None
 
     def exit(self, reader: Reader) -> None:
-        """Remove a reader, and wake all others, which may have waited for it."""
+        """Remove a reader, and wake those that may have waited for it."""
         self._readers.pop(reader, None)
+        self._followers.pop(reader, None)
         self._priority.discard(reader)
         self._settle_priority()
-        self.wake()
+        self.wake_followers()
 
     @property
     def released(self) -> float:
@@ -186,6 +190,11 @@ class Feed:
     def wake(self) -> None:
         """Have all readers look again."""
         for reader in tuple(self._readers):
+            reader.wake()
+
+    def wake_followers(self) -> None:
+        """Have the readers without priority look again. The others never wait for a reader."""
+        for reader in tuple(self._followers):
             reader.wake()
 
     def _settle_priority(self) -> None:
@@ -238,7 +247,7 @@ class Reader:
         feed = self._feed
         if self._first and self.released < self._taken:
             self.released = self._taken
-            feed.wake()
+            feed.wake_followers()
         if self._closed or not self._waiting or (self._first and (feed.leaving or feed.held)):
             return None
         number, change = self._waiting[0]
