@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Generic, NoReturn, Self, TypeVar
 
 from rapid import cluster, deprecated
 from rapid.arguments import require_callable, require_timeout
+from rapid.durations import Duration
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.log import log
 from rapid.messaging.blocking import messages
@@ -390,6 +391,7 @@ class singleton(_Block):  # noqa: N801 - it reads like a function: with blocking
         move_after: The number of failures in a row after which the work moves to another member.
         hung_after: As for :class:`rapid.shards`. It watches the thread of the block, not the functions.
         move_when_hung: Whether the work moves to other members then.
+        successor_timeout: Seconds for which saved state waits when no other member has entered the block.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -406,17 +408,18 @@ class singleton(_Block):  # noqa: N801 - it reads like a function: with blocking
         where: Where | None = None,
         name: str = "",
         stop_on_quorum_lost: bool = True,
-        retry: float | None = 1.0,
-        grace: float = 5.0,
+        retry: Duration | None = 1.0,
+        grace: Duration = 5.0,
         exclusive: bool = False,
         handle: Callable[[bytes, FencingToken], bytes] | None = None,
         drain: Callable[[FencingToken, threading.Event], object] | None = None,
         save: Callable[[], bytes | None] | None = None,
         restore: Callable[[bytes | None], object] | None = None,
-        handoff_timeout: float = 10.0,
+        handoff_timeout: Duration | None = None,
         move_after: int | None = None,
-        hung_after: float = 10.0,
+        hung_after: Duration = 10.0,
         move_when_hung: bool = False,
+        successor_timeout: Duration | None = None,
     ) -> None:
         from rapid.work import singleton as leadership  # imported lazily for a faster start
 
@@ -439,6 +442,7 @@ class singleton(_Block):  # noqa: N801 - it reads like a function: with blocking
             move_after=move_after,
             hung_after=hung_after,
             move_when_hung=move_when_hung,
+            successor_timeout=successor_timeout,
         )
         super().__init__(member, self._singleton)
 
@@ -491,6 +495,7 @@ class shards(_Block, Generic[Key]):  # noqa: N801 - it reads like a function: wi
         move_after: The number of failures in a row after which the work moves to another member.
         hung_after: As for :class:`rapid.shards`. It watches the thread of the block, not the functions.
         move_when_hung: Whether the work moves to other members then.
+        successor_timeout: Seconds for which saved state waits when no other member has entered the block.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -511,11 +516,12 @@ class shards(_Block, Generic[Key]):  # noqa: N801 - it reads like a function: wi
         drain: Callable[[Key, FencingToken, threading.Event], object] | None = None,
         save: Callable[[Key], bytes | None] | None = None,
         restore: Callable[[Key, bytes | None], object] | None = None,
-        handoff_timeout: float = 10.0,
-        retry: float | None = 1.0,
+        handoff_timeout: Duration | None = None,
+        retry: Duration | None = 1.0,
         move_after: int | None = None,
-        hung_after: float = 10.0,
+        hung_after: Duration = 10.0,
         move_when_hung: bool = False,
+        successor_timeout: Duration | None = None,
     ) -> None:
         from rapid.work import shards as sharding  # imported lazily for a faster start
 
@@ -535,6 +541,7 @@ class shards(_Block, Generic[Key]):  # noqa: N801 - it reads like a function: wi
             move_after=move_after,
             hung_after=hung_after,
             move_when_hung=move_when_hung,
+            successor_timeout=successor_timeout,
             retry=retry,
         )
         super().__init__(member, self._shards)

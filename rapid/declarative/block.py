@@ -68,10 +68,12 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
         drain: Callable[[Key, FencingToken], Awaitable[object]] | None = None,
         save: Callable[[Key], Awaitable[bytes | None]] | None = None,
         restore: Callable[[Key, bytes | None], Awaitable[object]] | None = None,
-        handoff_timeout: Duration = 10.0,
+        handoff_timeout: Duration | None = None,
         retry: Duration | None = 1.0,
         hung_after: Duration = 10.0,
         move_when_hung: bool = False,
+        successor_timeout: Duration | None = None,
+        cancel_tasks: bool = False,
     ) -> None:
         super().__init__(
             cluster,
@@ -86,6 +88,8 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
             retry=retry,
             hung_after=hung_after,
             move_when_hung=move_when_hung,
+            successor_timeout=successor_timeout,
+            cancel_tasks=cancel_tasks,
         )
         deadline = require_seconds("deadline", deadline)
         if not 0 <= deadline < inf:

@@ -35,6 +35,7 @@ class Lease:
     def __init__(self, until: Callable[[], float], shared: LeaseClient | None = None) -> None:
         self._until = until
         self._client = shared
+        self._clock = clock if shared is None else shared.member.environment.clock
         self._holders: list[object] = []
 
     @property
@@ -53,7 +54,7 @@ class Lease:
     @property
     def remaining(self) -> float:
         """Seconds for which the lease is certainly valid; 0 when it is not."""
-        return max(0.0, self.expires_at - clock())
+        return max(0.0, self.expires_at - self._clock())
 
     @property
     def valid(self) -> bool:

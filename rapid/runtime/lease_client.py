@@ -6,16 +6,19 @@ import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from math import inf
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Protocol, cast
 
 from rapid.protocol.lease.durations import Durations
-from rapid.protocol.lease.offers import IDLE, OFFERS, Offer, encode_offers
+from rapid.protocol.lease.offers import Offer
+from rapid.runtime.announcer import Announcer
 from rapid.runtime.clock import clock
+from rapid.runtime.kept_items import Kept, serve_kept_items
 from rapid.runtime.survey import serve_survey
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint, NodeId
     from rapid.protocol.outputs import Installed, LeaseRenewed
+    from rapid.runtime.environment import Environment
     from rapid.runtime.feed import Changes, Feed
     from rapid.settings import Settings
     from rapid.transport.calls import Calls
@@ -24,9 +27,6 @@ if TYPE_CHECKING:
 
 Version = tuple[str, int]
 """The id of a cluster, and the version of a view in it."""
-LINGER = 1.0
-"""Seconds for which the offer of an ended block stays announced. A program that exits has left by then, and
-saves a view change."""
 
 
 class RunningMember(Protocol):
@@ -38,6 +38,8 @@ class RunningMember(Protocol):
     def node_id(self) -> NodeId: ...
     @property
     def calls(self) -> Calls: ...
+    @property
+    def environment(self) -> Environment: ...
 
     def call(self, function: Callable[[], object]) -> None: ...
     def call_later(self, delay: float, function: Callable[[], object]) -> None: ...
@@ -54,12 +56,13 @@ class Block(Protocol):
     def offer(self) -> Offer | None: ...
 
     def on_renewed(self, event: LeaseRenewed) -> None: ...
+    def kept(self) -> Kept: ...
     def retire(self) -> Future[None]: ...
     def status(self) -> WorkStatus: ...
 
 
 class LeaseClient:
-    """Shares one member's lease among its blocks, and announces their offers. Thread-safe.
+    """Shares one member's lease among its blocks, and has their offers announced. Thread-safe.
 
     A block reads :meth:`changes`, holds the lease between :meth:`acquire` and :meth:`give_up`, and calls
     :meth:`release` for each view once the work that the view takes away has stopped.
@@ -73,15 +76,18 @@ class LeaseClient:
         """When the lease ends that every holder may rely on."""
         self.hurried = False
         """Whether a hand-off was cancelled, so that nobody wants to wait for this member to leave."""
-        self._feed = feed
-        self._idle = idle
+        self.inherited: Version = ("", 0)
+        """The last version in which an ended block, or an earlier process with this state file, had items."""
         self._lock = threading.Lock()
+        self._feed = feed
+        self._announcer = Announcer(member, lambda: feed.closed, idle=idle)
         self._blocks: dict[Block, None] = {}
-        self._offers: dict[object, Offer] = {}
-        self._serves_survey = False
+        self._named: dict[tuple[str, str], tuple[Block, ...]] = {}
+        self._serves = False
         # only on the library's thread
-        self._holders: dict[object, Version | None] = {}
-        """The version that each holder has released."""
+        self._holders: dict[object, None] = {}
+        self._unreleased: set[object] = set()
+        """The holders that have not released the installed version."""
         self._installed: Version | None = None
         self._renewed: LeaseRenewed | None = None
 
@@ -100,6 +106,10 @@ class LeaseClient:
         """The blocks that are entered."""
         return tuple(self._blocks)
 
+    def find_blocks(self, kind: str, name: str) -> dict[Block, Offer]:
+        """Return the entered blocks that offer to work under this name, with their offers."""
+        return {block: offer for block in self._named.get((kind, name), ()) if (offer := block.offer)}
+
     def changes(self) -> Changes:
         """Return a reader that gets each change first. Other readers wait until it asks for the next one."""
         return self._feed.reader(first=True)
@@ -107,16 +117,22 @@ class LeaseClient:
     def register(self, block: Block) -> None:
         """Add a block to the member's status."""
         self._blocks[block] = None
-        if block.offer is not None:
-            self.member.call(self._serve_survey)
+        if (offer := block.offer) is not None:
+            with self._lock:
+                self._named[offer.kind, offer.name] = (*self.find_blocks(offer.kind, offer.name), block)
+            self.member.call(self._serve)
 
     def unregister(self, block: Block) -> None:
         """Remove a block that has ended. Its offer is withdrawn soon afterwards."""
         self._blocks.pop(block, None)
-        if (offer := self._offers.pop(block, None)) is not None:
-            key = object()  # the offer must not keep the block alive
-            self._offers[key] = offer
-            self.member.call_later(LINGER, lambda: self.offer(key, None))
+        if (offer := block.offer) is not None:
+            with self._lock:
+                key = offer.kind, offer.name
+                if others := tuple(one for one in self._named.get(key, ()) if one is not block):
+                    self._named[key] = others
+                else:
+                    self._named.pop(key, None)
+        self._announcer.let_expire(block)
 
     def report_hang(self, block: object, reason: str | None) -> None:
         """Make the member not ready for this reason, or ready again with None."""
@@ -129,22 +145,16 @@ class LeaseClient:
 
     def offer(self, block: object, offer: Offer | None) -> Future[View]:
         """Announce a block's offer, or withdraw it with None. The future gives the first view with it."""
-        with self._lock:
-            if offer is None:
-                self._offers.pop(block, None)
-            else:
-                self._offers[block] = offer
-            self._idle = not any(one.active for one in tuple(self._offers.values()))
-        return self.member.announce()
+        return self._announcer.offer(block, offer)
+
+    @property
+    def has_many_blocks(self) -> bool:
+        """Whether a view change for each block would take too long."""
+        return self._announcer.has_many
 
     def with_marks(self, metadata: Mapping[str, str]) -> dict[str, str]:
         """Return the metadata with the library's present marks in place of earlier ones."""
-        marked = {key: value for key, value in metadata.items() if key != OFFERS and key not in IDLE}
-        if self._idle:
-            marked.update(IDLE)
-        if offers := tuple(self._offers.values()):
-            marked[OFFERS] = encode_offers(offers)
-        return marked
+        return self._announcer.with_marks(metadata)
 
     # the lease
 
@@ -156,8 +166,13 @@ class LeaseClient:
         """Confirm that the holder's work that this version takes away has stopped."""
         self.member.call(lambda: self._release(holder, (cluster_id, version)))
 
-    def give_up(self, holder: object) -> None:
-        """Confirm that the holder works on nothing, and never will."""
+    def give_up(self, holder: object, last_owned: Version | None = None) -> None:
+        """Confirm that the holder works on nothing, and never will. It had items until ``last_owned``."""
+        if last_owned is not None:
+            with self._lock:
+                is_present = self.view is not None and self.view.cluster_id == last_owned[0]
+                if is_present and (last_owned[0] != self.inherited[0] or last_owned > self.inherited):
+                    self.inherited = last_owned
         self.member.call(lambda: self._give_up(holder))
 
     # the remaining methods run on the library's thread
@@ -166,11 +181,13 @@ class LeaseClient:
         """Take a new version, before the blocks learn of it."""
         configuration = event.configuration
         self.durations.follow(configuration, clock())
-        self._installed = str(configuration.cluster_id), configuration.version
-        self._renewed = None
-        for holder in self._holders:
-            if holder not in self._blocks:  # it has nothing to release
-                self._holders[holder] = self._installed
+        installed = str(configuration.cluster_id), configuration.version
+        if self._installed is None:
+            self.inherited = installed
+        self._installed, self._renewed = installed, None
+        self._announcer.on_installed(configuration.level)
+        # a holder that is no block has nothing to release
+        self._unreleased = self._holders.keys() & self._blocks.copy()
         if self._holders:
             self.member.call(self._release_version)  # the node is still handling the input
 
@@ -184,19 +201,20 @@ class LeaseClient:
 
     def _acquire(self, holder: object) -> None:
         # it works on nothing, and begins only with a lease on this version or a later one
-        self._holders[holder] = self._installed
+        self._holders[holder] = None
         if len(self._holders) == 1:
             self.member.use_lease(True)
-        elif self._renewed is not None:
-            self.on_renewed(self._renewed)
+        elif self._renewed is not None and holder in self._blocks:
+            cast(Block, holder).on_renewed(self._renewed)
 
     def _release(self, holder: object, version: Version) -> None:
-        if holder in self._holders:
-            self._holders[holder] = version
+        if holder in self._holders and version == self._installed:
+            self._unreleased.discard(holder)
             self._release_version()
 
     def _give_up(self, holder: object) -> None:
         self._holders.pop(holder, None)
+        self._unreleased.discard(holder)
         if self._holders:
             self._release_version()
         else:
@@ -204,19 +222,21 @@ class LeaseClient:
             self.member.use_lease(False)
 
     def _release_version(self) -> None:
-        if self._holders and self._installed is not None and self._is_released:
+        if self._holders and self._installed is not None and not self._unreleased:
             self.member.release(*self._installed)
             self._extend()
 
-    @property
-    def _is_released(self) -> bool:
-        return all(version == self._installed for version in self._holders.values())
-
     def _extend(self) -> None:
-        if self._renewed is not None and self._is_released:
+        if self._renewed is not None and not self._unreleased:
             self.until = max(self.until, self._renewed.until)
 
-    def _serve_survey(self) -> None:
-        if not self._serves_survey:
-            self._serves_survey = True
+    def _serve(self) -> None:
+        if not self._serves:
+            self._serves = True
             serve_survey(self.member.calls, lambda: [block.status() for block in self.blocks])
+            serve_kept_items(self.member.calls, lambda: self.member.node_id, self._find_kept)
+
+    def _find_kept(self, kind: str, name: str) -> list[Kept]:
+        """Return what each block of this name keeps. A block that is entered later begins with no item."""
+        found = [block.kept() for block in self.find_blocks(kind, name)]
+        return found or [Kept(*(self._installed or ("", 0)), ())]

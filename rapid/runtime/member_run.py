@@ -6,6 +6,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import field, replace
 from random import Random
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -283,8 +284,9 @@ class MemberRun:
         node = self._node
         if node is not None and not node.is_leaving and node.update_refusal() is None:
             metadata = (node.wanted or node.member).metadata
-            if metadata != self.lease.with_marks(metadata):
-                self.announce()
+            with suppress(MetadataError):  # the blocks that do not fit have got this error, and end
+                if metadata != self.lease.with_marks(metadata):
+                    self.announce()
 
     def _settle_updates(self, view: View, me: Member | None) -> None:
         """Complete the updates that this view has, and the earlier ones that they replaced."""

@@ -7,8 +7,8 @@ from itertools import chain
 
 from rapid.overlay.configuration import Configuration, concatenate
 from rapid.overlay.cut import Removal
-from rapid.overlay.member import LEVEL_KEY, Endpoint, Member, Metadata
-from rapid.protocol.lease.offers import OFFERS, OFFERS_LEVEL, Offer, read_offers
+from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS, Endpoint, Member, Metadata
+from rapid.protocol.lease.offers import OFFERS, OFFERS_LEVEL, Offer, has_offers, read_offers
 from rapid.protocol.outputs import (
     Event,
     Evicted,
@@ -21,7 +21,7 @@ from rapid.protocol.outputs import (
 )
 from rapid.views.view import Change, RejoinDelayed, RejoinFailed, View, ViewChange, ViewGap
 
-_MARKS = frozenset((OFFERS, LEVEL_KEY))
+_MARKS = frozenset((OFFERS, PACKED_OFFERS, LEVEL_KEY))
 """The metadata keys that applications never see."""
 
 
@@ -96,7 +96,7 @@ def _unmark_all(members: tuple[Member, ...]) -> tuple[Member, ...]:
 
 
 def _find_offers(members: tuple[Member, ...]) -> dict[Endpoint, tuple[Offer, ...]]:
-    marked = [member for member in members if OFFERS in member.metadata]
+    marked = [member for member in members if member.metadata and has_offers(member)]
     return {member.endpoint: offers for member in marked if (offers := read_offers(member.metadata))}
 
 

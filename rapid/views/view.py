@@ -17,7 +17,7 @@ from rapid.protocol.events import QuorumLost as QuorumLost
 from rapid.protocol.events import QuorumRestored as QuorumRestored
 from rapid.protocol.events import RejoinDelayed as RejoinDelayed
 from rapid.protocol.events import RejoinFailed as RejoinFailed
-from rapid.protocol.lease.offers import Offer, is_idle
+from rapid.protocol.lease.offers import Offer, is_idle, select_offers
 from rapid.records import dataclass
 from rapid.views import hashing as placement
 from rapid.views.token import FencingToken
@@ -233,8 +233,8 @@ class View:
         found = {
             (endpoint, offer.rule)
             for endpoint, offers in self.offers.items()
-            for offer in offers
-            if offer.active and offer.kind == kind and offer.name == name
+            for offer in select_offers(offers, kind, name)
+            if offer.active
         }
         sizes = Counter(rule for _, rule in found)
         rule = min(sizes, key=lambda rule: (-sizes[rule], rule), default=None)

@@ -10,7 +10,7 @@ from typing import Generic
 from xxhash import xxh3_64_hexdigest, xxh32_intdigest
 
 from rapid.overlay.member import Endpoint, Member
-from rapid.protocol.lease.offers import Offer
+from rapid.protocol.lease.offers import Offer, select_offers
 from rapid.views.hashing import HashRing, Key, RingKey, encode_key, require_ring
 from rapid.views.view import View
 
@@ -44,7 +44,7 @@ def fingerprint(key: RingKey) -> str:
 
 def find_offers(view: View, endpoint: Endpoint, kind: str, name: str) -> list[Offer]:
     """Return a member's offers for a block. Unnamed blocks of one member give several."""
-    return [offer for offer in view.offers.get(endpoint, ()) if (offer.kind, offer.name) == (kind, name)]
+    return select_offers(view.offers.get(endpoint, ()), kind, name)
 
 
 class Assignment(Generic[Key]):

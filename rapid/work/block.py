@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from contextvars import Context
 from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Generic, Protocol, Self
@@ -14,11 +13,13 @@ from rapid.protocol.lease.offers import Offer
 from rapid.views.hashing import Key
 from rapid.work.assignment import Assignment, Table, fingerprint
 from rapid.work.calls import call_owner, call_service, check_bytes
+from rapid.work.origin import create_call_context
 from rapid.work.supervisor import Supervisor
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Member
     from rapid.runtime.lease_client import LeaseClient
+    from rapid.settings import Settings
     from rapid.views.view import View
     from rapid.work.job import Job
     from rapid.work.placed_changes import Place
@@ -30,24 +31,31 @@ class Host(Protocol):
     @property
     def view(self) -> View: ...
     @property
+    def settings(self) -> Settings: ...
+    @property
     def lease_client(self) -> LeaseClient: ...
+
+
+def read_lease(cluster: Host) -> float:
+    """Return a member's ``settings.lease``; raise SettingsError for anything that cannot run a block."""
+    if type(cluster).__module__.startswith("rapid.simulation"):
+        raise SettingsError(
+            "cluster",
+            "the simulator runs only the protocol, not shards or singletons; test them with "
+            "rapid.testing.Network",
+        )
+    if not hasattr(type(cluster), "lease_client"):
+        raise SettingsError(
+            "cluster",
+            f"{cluster!r} is not a rapid.Cluster; for threads use the blocks of rapid.blocking",
+        )
+    return cluster.settings.lease
 
 
 class Block(Generic[Key]):
     """An asynchronous block that runs a job on the items that the views give to this member."""
 
     def __init__(self, cluster: Host, job: Job[Key], assignment: Assignment[Key] | Place[Key]) -> None:
-        if type(cluster).__module__.startswith("rapid.simulation"):
-            raise SettingsError(
-                "cluster",
-                "the simulator runs only the protocol, not shards or singletons; test them with "
-                "rapid.testing.Network",
-            )
-        if not hasattr(type(cluster), "lease_client"):
-            raise SettingsError(
-                "cluster",
-                f"{cluster!r} is not a rapid.Cluster; for threads use the blocks of rapid.blocking",
-            )
         self._cluster = cluster
         self._job = job
         self._assignment = assignment
@@ -59,8 +67,9 @@ class Block(Generic[Key]):
             raise StateError("this block can be entered once; make a new one")
         client = self._cluster.lease_client
         offer = self._create_offer(client)
-        supervisor = Supervisor(client, self._job, self._assignment, offer)
-        supervisor.enter()
+        with client.member.environment.entered():
+            supervisor = Supervisor(client, self._job, self._assignment, offer)
+            supervisor.enter()
         self._supervisor = supervisor
         return self
 
@@ -81,10 +90,8 @@ class Block(Generic[Key]):
         offer = Offer(
             job.kind, job.name, float(client.settings.lease), items, rule, job.handoff, job.stateful
         )
-        for block in client.blocks:
-            other = block.offer
-            same_name = other is not None and (other.kind, other.name) == (job.kind, job.name)
-            if other is not None and same_name and (offer.stateful or other.stateful or rule != other.rule):
+        for other in client.find_blocks(job.kind, job.name).values():
+            if offer.stateful or other.stateful or rule != other.rule:
                 raise StateError(f"this member already runs {job}; give each block its own name")
         return offer
 
@@ -108,9 +115,8 @@ class Block(Generic[Key]):
             return await call_owner(state, self._service, self._find_owner, item, payload, seconds)
         if not state.loop.is_running():
             raise StateError("the block has ended, and so has its event loop")
-        # in an empty context, because the caller's lease belongs to another loop
-        call = self._call(item, payload, seconds)
-        return await asyncio.wrap_future(Context().run(asyncio.run_coroutine_threadsafe, call, state.loop))
+        call, context = self._call(item, payload, seconds), create_call_context()
+        return await asyncio.wrap_future(context.run(asyncio.run_coroutine_threadsafe, call, state.loop))
 
     def _require_entered(self) -> Supervisor[Key]:
         if self._supervisor is None:

@@ -1,24 +1,22 @@
-"""Calls to the owner of an item: the caller follows moves, and the owner runs the handler under its lease."""
+"""Calls to the owner of an item: their format, and the caller, which follows moves."""
 
 from __future__ import annotations
 
-import asyncio
 import struct
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from math import inf
-from typing import TYPE_CHECKING, Generic
+from typing import TYPE_CHECKING, NamedTuple
 
-from rapid.errors import HandlerError, LeaseLost, NotExecuted, Overloaded
+from rapid.errors import HandlerError, NotExecuted, Overloaded, PlacementError
 from rapid.runtime.clock import clock
 from rapid.views.hashing import Key
-from rapid.work.assignment import fingerprint, item_id
+from rapid.work.assignment import find_offers, fingerprint, item_id
+from rapid.work.origin import Origin, find_origin
 from rapid.work.reporter import explain_no_owner
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint, Member
-    from rapid.work.reporter import Reporter
     from rapid.work.state import BlockState
-    from rapid.work.term import Term
 
 SIZE_LIMIT = 64 * 1024 * 1024
 """The most bytes of a request, a response or a saved state."""
@@ -28,12 +26,43 @@ FIRST_PAUSE, LONGEST_PAUSE = 0.01, 0.2
 """Seconds between two attempts while no view changes."""
 LAST_CHANCE = 0.05
 """Seconds before its timeout at which a call is not sent again: its outcome would be unknown."""
-ERROR_LIMIT = 1000
-"""The most characters of a handler's exception that reach the caller."""
+
+RESULT, RAISED, NOT_READY = b"\0", b"\1", b"\2"
+"""The first byte of a response."""
 
 _REQUEST = struct.Struct(">QfI")
-"""The caller's version, the seconds to hold the request, and the length of the item's name."""
-_RESULT, _RAISED, _NOT_READY = b"\0", b"\1", b"\2"
+"""A version, the seconds to hold the request, and the length of the item's name."""
+_NESTED, _DRAINS = 1 << 63, 1 << 62
+"""Flags in the version of a nested call. An owner of 0.2.0 merely takes them for a newer view."""
+
+
+class Request(NamedTuple):
+    """A call to one item."""
+
+    name: bytes
+    payload: bytes
+    version: int
+    """The caller's version or, in a nested call, that of its origin."""
+    hold: float
+    """Seconds for which the owner may hold the request while the item is not ready."""
+    origin: Origin | None
+
+    def encode(self) -> bytes:
+        origin, version = self.origin, self.version
+        if origin is not None:
+            version = origin.version | _NESTED | (_DRAINS if origin.drains else 0)
+        return b"".join((_REQUEST.pack(version, self.hold, len(self.name)), self.name, self.payload))
+
+    @classmethod
+    def decode(cls, data: bytes) -> Request:
+        flagged, hold, length = _REQUEST.unpack_from(data)
+        version, start = flagged & ~(_NESTED | _DRAINS), _REQUEST.size + length
+        origin = Origin(version, bool(flagged & _DRAINS)) if flagged & _NESTED else None
+        return cls(data[_REQUEST.size : start], data[start:], version, hold, origin)
+
+
+class UnknownItem(NotExecuted, PlacementError):
+    """The placing function of a block does not return the item of a call."""
 
 
 def call_service(kind: str, name: str) -> str:
@@ -50,90 +79,72 @@ async def call_owner(
     seconds: float,
 ) -> bytes:
     """Send a request to the owner of an item, and again only while it has certainly not run."""
-    client, name = block.client, item_id(item)
+    client, name, nesting = block.client, item_id(item), find_origin.get()
     deadline, pause, left = clock() + seconds, FIRST_PAUSE, seconds
     while True:
-        view, owner = client.view, find_owner(item)
+        view, owner, origin = client.view, find_owner(item), None if nesting is None else nesting()
         assert view is not None, "a block is entered after the start"
-        if owner is None:
-            reason = explain_no_owner(block.job, view)
-        else:
-            request = _REQUEST.pack(view.version, min(HOLD, left / 2), len(name)) + name + payload
-            try:
-                timeout = None if left == inf else left
-                response = await client.member.calls.request(owner.endpoint, service, request, timeout)
-            except Overloaded:
-                raise
-            except NotExecuted as error:
-                reason = str(error)
-            else:
-                if response[:1] == _RESULT:
-                    return response[1:]
-                if response[:1] == _RAISED:
-                    problem = response[1:].decode(errors="replace")
-                    raise HandlerError(f"the handler of {item!r} on {owner.endpoint} raised {problem}")
-                reason = f"it is moving, or {owner.endpoint} is not ready to serve it"
+        if item in block.removed and block.view is not None and block.view.version >= view.version:
+            raise UnknownItem(f"{item!r} is no longer a shard of {block.job}, so the call was not executed")
+        # a move may come to wait for a nested call, which then has to go to the former owner
+        hold = min(HOLD if nesting is None else pause, left / 2)
+        request = Request(name, payload, view.version, hold, origin)
+        outcome: bytes | str = ""
+        if owner is not None:
+            outcome = await _send(block, service, owner.endpoint, item, request, deadline)
+        for former in () if origin is None else _find_former_owners(block, item, owner):
+            if isinstance(outcome, bytes):
+                break
+            served = await _send(block, service, former, item, request._replace(hold=0.0), deadline)
+            outcome = served if isinstance(served, bytes) else outcome
+        if isinstance(outcome, bytes):
+            return outcome
         if client.view is view and not client.closed:
             await block.changed.wait(min(pause, deadline - clock()))
             pause = min(2 * pause, LONGEST_PAUSE)
         left = deadline - clock()
         if client.closed or left < LAST_CHANCE:
-            reason = "this member is closed" if client.closed else reason
-            raise NotExecuted(f"the call to {item!r} of {block.job} was not executed: {reason}")
+            raise _explain(block, item, "this member is closed" if client.closed else outcome)
 
 
-class CallServer(Generic[Key]):
-    """Runs a block's handler for the items that this member serves."""
+async def _send(
+    block: BlockState[Key], service: str, to: Endpoint, item: Key, request: Request, deadline: float
+) -> bytes | str:
+    """Return the handler's response, or the reason why it has not run."""
+    timeout = None if deadline == inf else deadline - clock()
+    try:
+        response = await block.client.member.calls.request(to, service, request.encode(), timeout)
+    except Overloaded:
+        raise
+    except NotExecuted as error:
+        return str(error)
+    if response[:1] == RESULT:
+        return response[1:]
+    if response[:1] == RAISED:
+        raise HandlerError(f"the handler of {item!r} on {to} raised {response[1:].decode(errors='replace')}")
+    return f"it is moving, or {to} is not ready to serve it"
 
-    def __init__(self, block: BlockState[Key], reporter: Reporter, terms: Mapping[Key, Term[Key]]) -> None:
-        self._reporter = reporter
-        self._terms = terms
-        self._block = block
 
-    def serve(self) -> Callable[[], None]:
-        """Begin to take calls, and return the function that stops that."""
-        job = self._block.job
-        if job.handle is None:
-            return lambda: None
-        return self._block.client.member.calls.serve(call_service(job.kind, job.name), self._answer)
+def _find_former_owners(block: BlockState[Key], item: Key, owner: Member | None) -> list[Endpoint]:
+    """Return the members that may still drain an item."""
+    view, job = block.client.view, block.job
+    assert view is not None, "a block is entered after the start"
+    known = [table.get(item) for table in (block.table, *block.earlier_tables)]
+    # a block that was entered during the move has no earlier table
+    ending = [
+        at for at in view.offers if any(not one.active for one in find_offers(view, at, job.kind, job.name))
+    ]
+    found = dict.fromkeys(one for one in (*known, *ending) if one is not None and one in view)
+    return [one for one in found if owner is None or one != owner.endpoint]
 
-    async def _answer(self, sender: Endpoint, request: bytes) -> bytes:
-        block = self._block
-        version, hold, length = _REQUEST.unpack_from(request)
-        start = _REQUEST.size + length
-        name = request[_REQUEST.size : start]
 
-        def is_elsewhere() -> bool:
-            return name not in block.owned and (block.view is None or block.view.version >= version)
-
-        if (term := self._serving(name)) is None:
-            await block.ready.until(lambda: self._serving(name) or is_elsewhere(), clock() + min(HOLD, hold))
-            if (term := self._serving(name)) is None:
-                return _NOT_READY
-        return await self._run_handler(term, request[start:])
-
-    def _serving(self, name: bytes) -> Term[Key] | None:
-        block = self._block
-        item = block.owned.get(name)
-        term = None if item is None else self._terms.get(item)
-        return term if term is not None and term.serving and block.has_lease else None
-
-    async def _run_handler(self, term: Term[Key], payload: bytes) -> bytes:
-        task, handle = asyncio.current_task(), self._block.job.handle
-        assert task is not None, "each request has a task"
-        assert handle is not None, "only a block with a handler takes calls"
-        term.tasks[task] = False
-        term.calls.add(task)
-        try:
-            return _RESULT + check_bytes("the response", await term.call(handle, payload, term.token))
-        except LeaseLost:
-            raise  # like a cancellation: the caller learns that the outcome is unknown
-        except Exception as error:
-            self._reporter.handler_failed(term.item, error)
-            return _RAISED + f"{type(error).__name__}: {error}"[:ERROR_LIMIT].encode(errors="replace")
-        finally:
-            term.calls.remove(task)
-            del term.tasks[task]
+def _explain(block: BlockState[Key], item: Key, reason: str) -> NotExecuted:
+    """Return the error of a call that has never run. Without a reason, the item had no owner."""
+    view, message = block.client.view, f"the call to {item!r} of {block.job} was not executed"
+    assert view is not None, "a block is entered after the start"
+    if not reason and block.table and item not in block.table:
+        return UnknownItem(f"{message}: the placing function does not return it")
+    return NotExecuted(f"{message}: {reason or explain_no_owner(block.job, view)}")
 
 
 def check_bytes(what: str, data: object) -> bytes:

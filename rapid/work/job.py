@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Generic
 
 from rapid.arguments import require_bool, require_callable, require_flag, require_number, require_whole
+from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError
+from rapid.protocol.lease.drift import at_least
+from rapid.runtime.environment import environment
 from rapid.views.hashing import Key
 from rapid.views.token import FencingToken
 
 MAX_RETRY_FACTOR = 32
 """The pause before a retry grows to this many times the first one."""
+HANDOFF_TIMEOUT = 10.0
+"""The default ``handoff_timeout`` in seconds, unless the lease is longer."""
+SUCCESSOR_GRACE = 1.0
+"""Seconds for which the last owner waits for a member that may just have entered the block."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,7 +33,11 @@ class Job(Generic[Key]):
     drain: Callable[[Key, FencingToken], Awaitable[object]] | None
     save: Callable[[Key], Awaitable[bytes | None]] | None
     restore: Callable[[Key, bytes | None], Awaitable[object]] | None
+    lease: float
     handoff_timeout: float
+    successor_timeout: float | None
+    successor_grace: float = SUCCESSOR_GRACE
+    cancel_tasks: bool
     retry: float | None
     move_after: int | None
     hung_after: float
@@ -44,7 +54,10 @@ class Job(Generic[Key]):
                 require_callable(field, function, "an async function")
         if self.retry is not None:
             _require_seconds("retry", self.retry, 3600, "an hour, or None")
-        _require_seconds("handoff_timeout", self.handoff_timeout, 3600, "an hour")
+        if self.handoff_timeout != self.lease:
+            _require_seconds("handoff_timeout", self.handoff_timeout, 3600, "an hour")
+        self._check_successor_timeout()
+        require_bool("cancel_tasks", self.cancel_tasks)
         _require_seconds("hung_after", self.hung_after, 86400, "a day")
         _require_seconds("grace", self.grace, 86400, "a day")
         require_flag("stop_on_quorum_lost", self.stop_on_quorum_lost)
@@ -54,11 +67,19 @@ class Job(Generic[Key]):
             require_whole("move_after", self.move_after, 1)
             if self.retry is None:
                 raise SettingsError("move_after", "with retry=None the first failure ends the block")
-        for field in ("handle", "drain", "save", "restore", "move_after", "move_when_hung"):
+        for field in ("handle", "drain", "save", "restore", "move_after", "move_when_hung", "cancel_tasks"):
             if getattr(self, field) and not self.exclusive:
                 raise SettingsError(field, "it needs a lease; pass exclusive=True")
             if getattr(self, field) and not self.works:
                 raise SettingsError(field, "a block without run and handle gets no work; pass one of them")
+
+    def _check_successor_timeout(self) -> None:
+        if (seconds := self.successor_timeout) is not None:
+            require_number("successor_timeout", seconds)
+            if not 0 <= seconds < 3600:
+                raise SettingsError("successor_timeout", f"{seconds} s; expected 0 to less than an hour")
+            if self.save is None:
+                raise SettingsError("successor_timeout", "only saved state waits for a successor; pass save")
 
     @property
     def works(self) -> bool:
@@ -72,18 +93,34 @@ class Job(Generic[Key]):
 
     @property
     def handoff(self) -> float:
-        """Seconds for which a member may keep an item that a view has moved."""
-        if self.save is not None:
-            return 2.0 * self.handoff_timeout
-        return float(self.handoff_timeout) if self.stateful or self.drain is not None else 0.0
+        """Seconds for which a member may keep an item that a view has moved.
+
+        The last part is not for the functions: once further views have passed, a hand-off needs that much
+        time to be left.
+        """
+        if not self.stateful and self.drain is None:
+            return 0.0
+        saving = 0.0 if self.save is None else self.handoff_timeout + (self.successor_timeout or 0.0)
+        return round(self.handoff_timeout + saving + at_least(self.lease), 3)
+
+    def wait_for_successor(self, *, others_stay: bool) -> float:
+        """Return the seconds for which saved state waits for a member to enter the block."""
+        if self.successor_timeout is not None:
+            return self.successor_timeout
+        return min(self.successor_grace, self.handoff_timeout) if others_stay else 0.0
 
     def __str__(self) -> str:
         return f"{self.kind} {self.name!r}" if self.name else f"the unnamed {self.kind}"
 
 
+def choose_handoff_timeout(given: Duration | None, lease: float) -> float:
+    """Return the seconds of ``handoff_timeout``. A drain has always had the rest of a long lease."""
+    return max(HANDOFF_TIMEOUT, lease) if given is None else to_seconds("handoff_timeout", given)
+
+
 def retry_pause(retry: float, failures: int) -> float:
     """Return the seconds to wait after this many failures in a row: doubled each time, with jitter."""
-    return retry * min(1 << min(failures - 1, 16), MAX_RETRY_FACTOR) * (0.5 + random.random())
+    return retry * min(1 << min(failures - 1, 16), MAX_RETRY_FACTOR) * (0.5 + environment().random.random())
 
 
 def _require_seconds(field: str, seconds: float, limit: float, in_words: str) -> None:

@@ -7,11 +7,11 @@ import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractAsyncContextManager
-from contextvars import Context
 from typing import Any
 
 from rapid.errors import NotExecuted, OutcomeUnknown, StateError
 from rapid.log import log
+from rapid.work.origin import create_call_context
 
 
 class LoopBlock:
@@ -56,8 +56,7 @@ class LoopBlock:
             raise StateError("calls are possible only within the block; use it in `with`")
         coroutine = call()
         try:
-            # in an empty context, so that the caller's lease does not cancel the call
-            response = Context().run(asyncio.run_coroutine_threadsafe, coroutine, self._end[0])
+            response = create_call_context().run(asyncio.run_coroutine_threadsafe, coroutine, self._end[0])
         except RuntimeError:
             coroutine.close()
             raise NotExecuted("the block has ended") from None

@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
+from math import inf
 from typing import TYPE_CHECKING, Any, Generic, Self
 
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
+from rapid.runtime.clock import clock
 from rapid.runtime.feed import BUFFER, Changes
 from rapid.views.hashing import Key
 from rapid.views.view import Change, Evicted, OtherClusterFound, RejoinFailed, View, ViewChange, ViewGap
 from rapid.work.assignment import Table
+from rapid.work.guard import start_task
 from rapid.work.job import Job, retry_pause
 
 if TYPE_CHECKING:
@@ -26,8 +29,9 @@ class PlacedChanges(Generic[Key]):
     """Iterates over changes like the reader of a feed, and has each view placed before it returns that.
 
     The views keep their order. Other changes are returned at once, and the end of a membership drops the
-    waiting views. The next change is always requested ahead, so no other reader of the feed waits for a
-    placement: the solver may be one of those readers.
+    waiting views. An outdated view whose placement fails or hangs is returned with no owners, so that it
+    never blocks a newer one. The next change is always requested ahead, so no other reader of the feed waits
+    for a placement: the solver may be one of those readers.
 
     Args:
         changes: The reader of the feed.
@@ -44,7 +48,11 @@ class PlacedChanges(Generic[Key]):
         self._views: deque[ViewChange | ViewGap] = deque()
         """The views that are not placed yet; the first one is being placed."""
         self._next: asyncio.Future[Change] | None = None
-        self._placing: asyncio.Future[Table[Key]] | None = None
+        self._placing: asyncio.Future[Table[Key] | None] | None = None
+        self._give_up_at = inf
+        """When the first view is given up, if it is outdated."""
+        self._unplaced = 0
+        """The number of the first views that were given up."""
         self.table: Table[Key] = {}
         """The member of each item in the view that was returned last."""
 
@@ -52,31 +60,53 @@ class PlacedChanges(Generic[Key]):
         return self
 
     async def __anext__(self) -> Change:
+        loop = asyncio.get_running_loop()
         while True:
+            if self._unplaced:
+                self._unplaced -= 1
+                self.table = dict.fromkeys(self.table)
+                return self._views.popleft()
             if self._next is None:
-                self._next = asyncio.ensure_future(anext(self._changes))
+                self._next = start_task(loop, self._changes.__anext__())
             if self._placing is None and self._views:
-                self._placing = asyncio.ensure_future(self._place_view(self._views[0].view))
-            waits: list[asyncio.Future[Any]] = [self._next]
-            if self._placing is not None:
-                waits.append(self._placing)
-            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+                self._placing = start_task(loop, self._place_view(self._views[0].view))
+                self._give_up_at = clock() + self._job.hung_after
+            waits: list[asyncio.Future[Any]] = [self._next, *filter(None, [self._placing])]
+            is_outdated = len(self._views) > 1
+            patience = max(0.0, self._give_up_at - clock()) if is_outdated else None
+            await asyncio.wait(waits, timeout=patience, return_when=asyncio.FIRST_COMPLETED)
             if self._next.done():
                 done, self._next = self._next, None
-                change = done.result()
-                if isinstance(change, ViewGap | Evicted | RejoinFailed) or _merges(change):
-                    self._drop()
-                if not isinstance(change, ViewChange | ViewGap):
+                if not self._queue(change := done.result()):
                     return change
-                self._views.append(change)
-                if len(self._views) > BUFFER:  # like a reader that does not take them
-                    missed = len(self._views) - 1
-                    self._drop()
-                    self._views.append(ViewGap(change.view, missed))
-            elif self._placing is not None:
+            elif self._placing is not None and self._placing.done():
                 placed, self._placing = self._placing, None
-                self.table = placed.result()
-                return self._views.popleft()
+                if (table := placed.result()) is not None:
+                    self.table = table
+                    return self._views.popleft()
+                self._skip_outdated()
+            elif is_outdated:
+                if self._give_up_at > -inf:
+                    self._reporter.placement_hung(self._views[0].view.version)
+                self._skip_outdated()
+
+    def _queue(self, change: Change) -> bool:
+        """Put a view into the queue, and return whether the change is one."""
+        if isinstance(change, ViewGap | Evicted | RejoinFailed) or _merges(change):
+            self._drop()
+        if not isinstance(change, ViewChange | ViewGap):
+            return False
+        self._views.append(change)
+        if len(self._views) > BUFFER:  # like a reader that does not take them
+            missed = len(self._views) - 1
+            self._drop()
+            self._views.append(ViewGap(change.view, missed))
+        return True
+
+    def _skip_outdated(self) -> None:
+        """Give up on all views but the newest. To own nothing in a view is safe, and keeps the state."""
+        self._cancel_placing()
+        self._unplaced = len(self._views) - 1
 
     def close(self) -> None:
         """End the iteration. Idempotent."""
@@ -87,11 +117,16 @@ class PlacedChanges(Generic[Key]):
 
     def _drop(self) -> None:
         self._views.clear()
+        self._unplaced = 0
+        self._cancel_placing()
+
+    def _cancel_placing(self) -> None:
         if self._placing is not None:
             self._placing.cancel()
             self._placing = None
 
-    async def _place_view(self, view: View) -> Table[Key]:
+    async def _place_view(self, view: View) -> Table[Key] | None:
+        """Return the table of a view; None when that has failed and the view is outdated."""
         job, failures = self._job, 0
         eligible = view.offering(job.kind, job.name)
         if not eligible.members:
@@ -105,6 +140,9 @@ class PlacedChanges(Generic[Key]):
                     raise
                 failures += 1
                 self._reporter.placement_failed(view.version, error)
+                if len(self._views) > 1:
+                    return None
+                self._give_up_at = -inf  # as soon as a newer view comes
                 await asyncio.sleep(retry_pause(job.retry, failures))
         if not isinstance(members, Mapping):
             raise SettingsError("names", f"its answer for view {view.version} is {members!r}, no mapping")

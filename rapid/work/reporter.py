@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 from rapid.log import log
 from rapid.protocol.recovery.hold import hold_time
 from rapid.work.assignment import find_offers
-from rapid.work.guard import guard_child_tasks
 
 if TYPE_CHECKING:
     from rapid.views.view import View
@@ -65,15 +64,7 @@ class Reporter:
     def failed(self, item: object, error: Exception, failures: int) -> None:
         if self._is_flooded("failed"):
             return
-        if self._block.job.kind == "singleton":
-            log.report(
-                ERROR,
-                "a singleton failed and is run again",
-                singleton=item,
-                failures=failures,
-                exc_info=error,
-            )
-        else:
+        if self._block.job.kind == "shards":
             log.report(
                 ERROR,
                 "a shard failed and is run again",
@@ -82,13 +73,19 @@ class Reporter:
                 failures=failures,
                 exc_info=error,
             )
+        if self._takes_singleton_events:
+            log.report(
+                ERROR,
+                "a singleton failed and is run again",
+                singleton=item,
+                failures=failures,
+                exc_info=error,
+            )
 
     def failed_at_end(self, item: object, error: Exception) -> None:
         if self._is_flooded("failed_at_end"):
             return
-        if self._block.job.kind == "singleton":
-            log.report(ERROR, "a singleton failed at the end of its term", singleton=item, exc_info=error)
-        else:
+        if self._block.job.kind == "shards":
             log.report(
                 ERROR,
                 "a shard failed at the end of its term",
@@ -96,6 +93,13 @@ class Reporter:
                 item=str(item),
                 exc_info=error,
             )
+        if self._takes_singleton_events:
+            log.report(ERROR, "a singleton failed at the end of its term", singleton=item, exc_info=error)
+
+    @property
+    def _takes_singleton_events(self) -> bool:
+        """Whether to log a singleton's event. Alerts written for 0.1.0 expect it for shards too."""
+        return self._block.job.kind == "singleton" or log.is_enabled_for(ERROR)
 
     def declined(self, item: object, *, moves: bool) -> None:
         if moves:
@@ -123,6 +127,16 @@ class Reporter:
     def placement_failed(self, version: int, error: Exception) -> None:
         self._member.count("work_failures")
         log.report(ERROR, "a placement failed and is asked for again", version=version, exc_info=error)
+
+    def placement_hung(self, version: int) -> None:
+        self._member.count("work_failures")
+        log.report(
+            WARNING,
+            "the placement of an outdated view takes too long and is given up",
+            block=self._name,
+            version=version,
+            seconds=self._block.job.hung_after,
+        )
 
     def drain_failed(self, item: object, error: Exception) -> None:
         self._member.count("work_failures")
@@ -254,8 +268,6 @@ class Reporter:
     def _check(self) -> None:
         """Warn once of each problem that lasts."""
         block = self._block
-        if block.offer is not None:
-            guard_child_tasks(block.loop)  # the application may have replaced the task factory
         patience = LEASE_PATIENCE + hold_time(block.client.settings) / CHECK_INTERVAL
         if self._lasts("lease", bool(block.owned) and not block.has_lease and not block.paused, patience):
             reason = (

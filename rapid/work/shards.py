@@ -14,8 +14,8 @@ from rapid.views.hashing import HashRing, Key, RingKey, checked_keys, encode_key
 from rapid.views.token import FencingToken
 from rapid.views.view import View
 from rapid.work.assignment import Assignment, ByRing, fingerprint, sort_items
-from rapid.work.block import Block, Host
-from rapid.work.job import Job
+from rapid.work.block import Block, Host, read_lease
+from rapid.work.job import SUCCESSOR_GRACE, Job, choose_handoff_timeout
 from rapid.work.placed_changes import Place
 
 COUNT_LIMIT = 1_000_000
@@ -58,7 +58,8 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             is what the directly preceding owner saved, or None. **This is not durability**: after a crash
             the state is None.
         handoff_timeout: Seconds for the last calls and ``drain`` of a shard that moves; they are cancelled
-            then. ``save`` and the transfer of the state get as long again.
+            then. ``save`` and the transfer of the state get as long again. By default it is 10 s, or
+            ``settings.lease`` if that is longer.
         retry: Seconds after which ``run``, ``restore`` or the placing function is called again when it has
             raised, twice as long each time up to 32 times that. With None, the error cancels the block and is
             raised from it.
@@ -67,12 +68,20 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         hung_after: Seconds without a response from the event loop after which the member reports a hang and
             is not ready.
         move_when_hung: Whether the shards move to other members then. The blocked step may still be running.
+        successor_timeout: Seconds for which the last owner keeps saved state until another member enters the
+            block, as in a reload. By default it waits 1 s, and only while other members stay.
+        cancel_tasks: Whether all tasks that the functions have created are cancelled when the lease lapses.
+            By default only those are that the functions wait for, as in a task group; the others may belong
+            to the whole process, and go on.
 
     Raises:
         SettingsError: An argument is not valid.
         StateError: The block is entered before the member has started, a second time, or beside another
             block of its name.
     """
+
+    _successor_grace = SUCCESSOR_GRACE
+    """Without ``successor_timeout``, the seconds that saved state waits while other members stay."""
 
     def __init__(
         self,
@@ -87,12 +96,15 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         drain: Callable[[Key, FencingToken], Awaitable[object]] | None = None,
         save: Callable[[Key], Awaitable[bytes | None]] | None = None,
         restore: Callable[[Key, bytes | None], Awaitable[object]] | None = None,
-        handoff_timeout: Duration = 10.0,
+        handoff_timeout: Duration | None = None,
         retry: Duration | None = 1.0,
         move_after: int | None = None,
         hung_after: Duration = 10.0,
         move_when_hung: bool = False,
+        successor_timeout: Duration | None = None,
+        cancel_tasks: bool = False,
     ) -> None:
+        lease = read_lease(cluster)
         job = Job(
             kind="shards",
             name=name,
@@ -101,7 +113,11 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             drain=drain,
             save=save,
             restore=restore,
-            handoff_timeout=to_seconds("handoff_timeout", handoff_timeout),
+            lease=lease,
+            handoff_timeout=choose_handoff_timeout(handoff_timeout, lease),
+            successor_timeout=to_seconds("successor_timeout", successor_timeout),
+            successor_grace=self._successor_grace,
+            cancel_tasks=cancel_tasks,
             retry=to_seconds("retry", retry),
             move_after=move_after,
             hung_after=to_seconds("hung_after", hung_after),
@@ -179,7 +195,8 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             NotExecuted: The handler did not run, so the call is safe to repeat.
             OutcomeUnknown: The handler may have run.
             HandlerError: The handler raised an exception.
-            PlacementError: The block has no such shard.
+            PlacementError: The block has no such shard. A shard that a placing function has never returned
+                may still come, so its call waits.
         """
         self._require_shard(shard)
         return await self._call(shard, payload, to_seconds("timeout", timeout))

@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import Any
 
 from rapid.arguments import require_callable
+from rapid.durations import Duration, to_seconds
 from rapid.errors import StateError
 from rapid.overlay.member import Member
 from rapid.runtime.thread_calls import ThreadCalls
@@ -14,8 +15,8 @@ from rapid.views.hashing import Where
 from rapid.views.token import FencingToken
 from rapid.views.view import View
 from rapid.work.assignment import Assignment, Table
-from rapid.work.block import Block, Host
-from rapid.work.job import Job
+from rapid.work.block import Block, Host, read_lease
+from rapid.work.job import Job, choose_handoff_timeout
 
 
 class _WithoutItem:
@@ -89,6 +90,8 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         move_after: The number of failures in a row after which the work moves to another member.
         hung_after: Seconds without a response from the event loop after which the member is not ready.
         move_when_hung: Whether the work moves to another member then.
+        successor_timeout: Seconds for which saved state waits when no other member has entered the block.
+        cancel_tasks: Whether tasks that the functions do not wait for are cancelled when the lease lapses.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -104,23 +107,26 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         where: Where | None = None,
         name: str = "",
         stop_on_quorum_lost: bool = True,
-        retry: float | None = 1.0,
-        grace: float = 5.0,
+        retry: Duration | None = 1.0,
+        grace: Duration = 5.0,
         exclusive: bool = False,
         handle: Callable[[bytes, FencingToken], Awaitable[bytes]] | None = None,
         drain: Callable[[FencingToken], Awaitable[object]] | None = None,
         save: Callable[[], Awaitable[bytes | None]] | None = None,
         restore: Callable[[bytes | None], Awaitable[object]] | None = None,
-        handoff_timeout: float = 10.0,
+        handoff_timeout: Duration | None = None,
         move_after: int | None = None,
-        hung_after: float = 10.0,
+        hung_after: Duration = 10.0,
         move_when_hung: bool = False,
+        successor_timeout: Duration | None = None,
+        cancel_tasks: bool = False,
     ) -> None:
         if not exclusive and handle is None:
             require_callable("run", run, "an async function of a fencing token")
         if where is not None:
             require_callable("where", where, "a function of a member")
         self._thread_calls = ThreadCalls()
+        lease = read_lease(cluster)
         job: Job[str] = Job(
             kind="singleton",
             name=name,
@@ -129,14 +135,17 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
             drain=_without_item(drain),
             save=_without_item(save),
             restore=_without_item(restore),
-            handoff_timeout=handoff_timeout,
-            retry=retry,
+            lease=lease,
+            handoff_timeout=choose_handoff_timeout(handoff_timeout, lease),
+            successor_timeout=to_seconds("successor_timeout", successor_timeout),
+            cancel_tasks=cancel_tasks,
+            retry=to_seconds("retry", retry),
             move_after=move_after,
-            hung_after=hung_after,
+            hung_after=to_seconds("hung_after", hung_after),
             move_when_hung=move_when_hung,
             exclusive=exclusive,
             stop_on_quorum_lost=stop_on_quorum_lost or exclusive,
-            grace=grace,
+            grace=to_seconds("grace", grace),
         )
         self._role = role
         self._where = where
@@ -164,10 +173,10 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
     async def call(
         self,
         payload: bytes,
-        timeout: float | None = 10.0,  # noqa: ASYNC109 - the error says whether the handler ran
+        timeout: Duration | None = 10.0,  # noqa: ASYNC109 - the error says whether the handler ran
     ) -> bytes:
         """Run ``handle`` on the owner, and return its response; as :meth:`rapid.shards.call`."""
-        return await self._call(self._job.name, payload, timeout)
+        return await self._call(self._job.name, payload, to_seconds("timeout", timeout))
 
     def _elect(self, view: View, items: Sequence[str]) -> Table[str]:
         try:

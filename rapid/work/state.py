@@ -5,21 +5,23 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from math import inf
 from typing import TYPE_CHECKING, Generic
 
+from rapid.overlay.member import Member
 from rapid.protocol.lease.ownership import Loss, Ownership
-from rapid.runtime.clock import clock
 from rapid.views.hashing import Key
 from rapid.work.assignment import Table, find_offers, item_hash, item_id
 from rapid.work.wakeup import Wakeup
 
 if TYPE_CHECKING:
+    from rapid.overlay.member import Endpoint
     from rapid.protocol.lease.offers import Offer
     from rapid.protocol.outputs import LeaseRenewed
-    from rapid.runtime.lease_client import Block, LeaseClient
+    from rapid.runtime.lease_client import Block, LeaseClient, Version
     from rapid.views.token import FencingToken
     from rapid.views.view import View
     from rapid.work.job import Job
@@ -28,6 +30,10 @@ END_BEFORE = 0.1
 """The part of a lease before its end at which functions are cancelled, so that they end in time."""
 DECLINED_LIMIT = 64
 """The most items that a block moves away from this member because they keep failing."""
+TABLES_KEPT = 4
+"""Earlier tables in which a nested call looks for the member that still drains its item."""
+REMOVED_KEPT = 10_000
+"""The most items that a block remembers after a placing function has dropped them."""
 
 
 class BlockState(Generic[Key]):
@@ -47,6 +53,7 @@ class BlockState(Generic[Key]):
         self.client = client
         self.job = job
         self.offer = offer
+        self.clock = client.member.environment.clock
         self.loop = asyncio.get_running_loop()
         self.context = contextvars.copy_context()
         self.view: View | None = None
@@ -54,6 +61,10 @@ class BlockState(Generic[Key]):
         self.token: FencingToken
         """The token of the newest view that was followed."""
         self.table: Table[Key] = {}
+        self.earlier_tables: deque[Table[Key]] = deque(maxlen=TABLES_KEPT)
+        """The tables before ``table``, the newest first."""
+        self.removed: dict[Key, None] = {}
+        """The items that an earlier table had, and ``table`` has not."""
         self.owned: dict[bytes, Key] = {}
         """The items that ``view`` gives to this member, by their names on the wire."""
         self.paused = False
@@ -70,10 +81,12 @@ class BlockState(Generic[Key]):
         """Fires after each view, and when a term takes calls."""
         self.lock = threading.RLock()
         """Guards the ownership, which gets renewals on the library's thread and is read on any thread."""
-        self.ownership: Ownership[Key] = Ownership(client.settings.lease)
+        self.ownership: Ownership[Key] = Ownership(client.settings.lease, client.inherited)
         self._holder = holder
         self._renewal: LeaseRenewed | None = None
         self._granted = 0.0
+        self.last_owned: Version | None = None
+        """The last view that gave an item to this block."""
 
     def call_soon(self, function: Callable[..., object], *arguments: object) -> bool:
         """Schedule a function on the block's loop, and return whether that is still open. Thread-safe."""
@@ -93,29 +106,63 @@ class BlockState(Generic[Key]):
         me = view.member(endpoint)
         works = job.works and not self.stopped and me is not None and me.node_id == self.client.member.node_id
         items = [item for item, owner in table.items() if owner == endpoint] if works else []
-        handoffs = {
-            member: max(offer.handoff for offer in offers)
-            for member in (view.offers if view.follows_offers else ())
-            if (offers := find_offers(view, member, job.kind, job.name))
-        }
-        self._granted = min(job.handoff, handoffs.get(endpoint, 0.0))
+        handoffs = self._find_handoffs(view)
+        self._granted = 0.0 if me is None else min(job.handoff, handoffs.get(_process(me), 0.0))
+        losers = self._find_losers(table) if handoffs else ()
         with self.lock:
             self.ownership.duration = self.client.durations.longest
             lost = self.ownership.follow(
                 view.cluster_id,
                 view.version,
                 items,
-                clock(),
+                self.clock(),
                 skipped=skipped,
                 granted=self._granted,
-                handoff=max(handoffs.values(), default=0.0),
+                handoffs=handoffs,
+                losers=losers,
             )
             lose(lost, self.ownership.loss)
             if self.offer is None:
                 self.ownership.renewed(view.cluster_id, view.version, inf, settled=True)
+        self._remember(table)
         self.view, self.token, self.table = view, view.token, table
         self.owned = {item_id(item): item for item in items}
+        if items:
+            self.last_owned = view.cluster_id, view.version
         self.ready.fire()
+
+    def _find_handoffs(self, view: View) -> dict[Hashable, float]:
+        """Return the hand-off time of each process that announces one for this block."""
+        handoffs: dict[Hashable, float] = {}
+        for endpoint in view.offers if view.follows_offers else ():
+            offers = find_offers(view, endpoint, self.job.kind, self.job.name)
+            if (seconds := max((one.handoff for one in offers), default=0)) and (
+                one := view.member(endpoint)
+            ):
+                handoffs[_process(one)] = seconds
+        return handoffs
+
+    def _find_losers(self, table: Table[Key]) -> list[Member] | None:
+        """Return the processes from which a table takes items; None when a former owner is unknown."""
+        view, before = self.view, self.table
+        if view is None:
+            return None
+        if table is before:
+            return []
+        former: dict[Endpoint | None, None] = {
+            before.get(item): None for item, owner in table.items() if owner != before.get(item)
+        }
+        if None in former:
+            return None
+        return [_process(one) for endpoint in former if endpoint and (one := view.member(endpoint))]
+
+    def _remember(self, table: Table[Key]) -> None:
+        """Keep what calls need to know of the table that this one replaces."""
+        if table is self.table or table == self.table:
+            return
+        self.earlier_tables.appendleft(self.table)
+        known = [item for item in (*self.removed, *self.table) if item not in table]
+        self.removed = dict.fromkeys(known[-REMOVED_KEPT:])
 
     def lose_all(self, lose: Callable[[list[Key], Loss], None]) -> None:
         """Give up all items. While this member is in a view, they keep their time for a hand-off."""
@@ -145,7 +192,7 @@ class BlockState(Generic[Key]):
     @property
     def has_lease(self) -> bool:
         """Whether the lease lasts long enough to work."""
-        return clock() < self.ownership.until - self.margin
+        return self.clock() < self.ownership.until - self.margin
 
     @property
     def is_cut_off(self) -> bool:
@@ -176,8 +223,12 @@ class BlockState(Generic[Key]):
     def has_twin(self) -> bool:
         """Whether this member runs another block that other members cannot tell from this one."""
         mine = self.offer
-        others = (block.offer for block in self.client.blocks if block is not self._holder)
+        others = self.client.find_blocks(self.job.kind, self.job.name).items()
         return mine is not None and any(
-            other and (other.kind, other.name, other.items) == (mine.kind, mine.name, mine.items)
-            for other in others
+            block is not self._holder and other.items == mine.items for block, other in others
         )
+
+
+def _process(member: Member) -> Member:
+    """Return a member without the attributes that an update changes."""
+    return Member(member.endpoint, member.node_id)

@@ -15,6 +15,7 @@ from rapid.log import log
 from rapid.protocol.lease.offers import Offer
 from rapid.protocol.lease.ownership import GOES_ON, Loss
 from rapid.runtime.clock import clock
+from rapid.runtime.kept_items import Kept
 from rapid.views.hashing import Key
 from rapid.views.view import (
     Evicted,
@@ -27,16 +28,19 @@ from rapid.views.view import (
     ViewGap,
 )
 from rapid.views.work_status import SAMPLE, WorkStatus
-from rapid.work.assignment import Assignment
-from rapid.work.calls import CallServer
-from rapid.work.guard import guard_child_tasks
+from rapid.work.assignment import Assignment, item_id
+from rapid.work.guard import start_task
+from rapid.work.handlers import Handlers
 from rapid.work.handoff import HandOff
+from rapid.work.holders import Holders
 from rapid.work.placed_changes import Place, PlacedChanges
 from rapid.work.reporter import Reporter
 from rapid.work.state import END_BEFORE, BlockState
 from rapid.work.term import Term
+from rapid.work.transfer import Reply, Transfers
 
 if TYPE_CHECKING:
+    from rapid.overlay.member import Endpoint
     from rapid.protocol.outputs import LeaseRenewed
     from rapid.runtime.feed import Changes
     from rapid.runtime.lease_client import LeaseClient
@@ -68,15 +72,17 @@ class Supervisor(Generic[Key]):
         self._job = job
         self._assignment = assignment
         self._reporter = Reporter(state)
-        self._handoff = HandOff(state, self._reporter, self._receive)
+        self._transfers = Transfers(state, self._receive)
+        self._handoff = HandOff(state, self._reporter, self._transfers)
+        self._holders = Holders(state, self._advance)
         self._terms: dict[Key, Term[Key]] = {}
         self._ending: dict[Term[Key], None] = {}
         """The terms of lost items. No view is released until they have ended."""
-        self._last_ending: dict[Key, Term[Key]] = {}
+        self._last_ending: dict[bytes, Term[Key]] = {}
         self._just_lost: list[Term[Key]] = []
         self._starting: deque[Key] = deque()
         self._timer: asyncio.TimerHandle | None = None
-        self._helpers: set[asyncio.Task[None]] = set()
+        self._helpers: dict[asyncio.Task[None], None] = {}
         self._retiring: asyncio.Future[float] = state.loop.create_future()
         """Resolves when the block begins to end, with the seconds to wait for the others' agreement."""
         self._leaves = False
@@ -89,17 +95,17 @@ class Supervisor(Generic[Key]):
     def enter(self) -> None:
         """Announce the offer and begin to follow the views."""
         state, client, assignment = self.state, self._client, self._assignment
-        self._services = [self._handoff.serve(), CallServer(state, self._reporter, self._terms).serve()]
+        handlers = Handlers(state, self._reporter, self._terms, self._last_ending)
+        self._services = [self._transfers.serve(), handlers.serve()]
         self._changes: Changes | PlacedChanges[Key] = client.changes()
         if not isinstance(assignment, Assignment):
             self._changes = PlacedChanges(self._changes, assignment, self._job, self._reporter)
         client.register(self)
         if self.offer is not None:
-            guard_child_tasks(state.loop)
             client.acquire(self)
             state.announce().add_done_callback(self._check_announcement)
         self._reporter.start()
-        self._main = state.loop.create_task(self._run())
+        self._main = start_task(state.loop, self._run())
 
     async def exit(self, error: BaseException | None) -> None:
         """Hand off all items, wait until their functions have ended, and raise the block's failure."""
@@ -146,6 +152,12 @@ class Supervisor(Generic[Key]):
         self.state.renew(event)
         self.state.call_soon(self._advance)
 
+    def kept(self) -> Kept:
+        """Return the lost items whose terms have not ended."""
+        with self.state.lock:
+            (cluster_id, version), ending = self.state.ownership.followed, self._ending.copy()
+        return Kept(str(cluster_id), version, [item_id(term.item) for term in ending])
+
     def retire(self) -> Future[None]:
         """Hand off all items because the member leaves. The future is done afterwards."""
         self._leaves = True
@@ -159,7 +171,7 @@ class Supervisor(Generic[Key]):
 
     def status(self) -> WorkStatus:
         """Return the status of the block."""
-        state, running, now = self.state, self.running(), clock()
+        state, running, now = self.state, self.running(), self.state.clock()
         return WorkStatus(
             kind=self._job.kind,
             name=self._job.name,
@@ -205,6 +217,7 @@ class Supervisor(Generic[Key]):
             assert isinstance(self._assignment, Assignment), "only a placing function wraps the changes"
             table = self._assignment.table(view)
         self.state.follow(view, table, self._mark_lost, skipped=skipped)
+        self._transfers.on_view(view)
         self._advance()
         self._release()
         await self._end(self._just_lost)
@@ -227,7 +240,7 @@ class Supervisor(Generic[Key]):
                 if term.started:
                     term.interrupt()
         else:
-            due = min(due, cutoff)
+            due = min(due, cutoff, self._holders.ask(now))
             was_idle = not self._starting
             self._starting = deque(item for item in free if item not in terms or not terms[item].started)
             if was_idle:
@@ -250,18 +263,24 @@ class Supervisor(Generic[Key]):
         if self._starting:
             self.state.loop.call_soon(self._start_some)
 
-    def _receive(self, cluster_id: str, version: int, item: Key, saved: bytes | None) -> bool:
-        """Begin a term with a hand-off from the previous owner, and return whether it was accepted."""
+    def _receive(
+        self, sender: Endpoint, cluster_id: str, version: int, item: Key, saved: bytes | None
+    ) -> Reply:
+        """Begin a term with a hand-off from the member that worked on the item last."""
+        source = sender, cluster_id, version
+        if (term := self._terms.get(item)) is not None:
+            return Reply.ACCEPTED if term.source == source else Reply.NEVER  # the sender repeats a request
         with self.state.lock:
-            if item in self._terms or not self.state.ownership.receive(cluster_id, version, item):
-                return False
+            if not self.state.ownership.receive(cluster_id, version, item):
+                return Reply.OTHER_VIEW
         term = self._create_term(item, saved)
+        term.source = source
         if self._may_start:
             term.start()
-        return True
+        return Reply.ACCEPTED
 
     def _create_term(self, item: Key, saved: bytes | None) -> Term[Key]:
-        previous = self._last_ending.get(item)
+        previous = self._last_ending.get(item_id(item)) if self._last_ending else None
         earlier = [] if previous is None else previous.unfinished()
         term = self._terms[item] = Term(self.state, self._reporter, self._fail, item, saved, earlier)
         return term
@@ -273,9 +292,9 @@ class Supervisor(Generic[Key]):
         self._starting.clear()
         self._just_lost = [self._terms.pop(item) for item in items if item in self._terms]
         for term in self._just_lost:
-            term.loss, term.serving = loss, False
+            term.lose(loss)
             self._ending[term] = None
-            self._last_ending[term.item] = term
+            self._last_ending[item_id(term.item)] = term
 
     async def _end(self, terms: list[Term[Key]]) -> None:
         """End the terms of items that move. Hand-offs go on in the background, each at its own pace."""
@@ -317,8 +336,8 @@ class Supervisor(Generic[Key]):
         if term in self._ending:
             term.close()
             del self._ending[term]
-            if self._last_ending.get(term.item) is term:
-                del self._last_ending[term.item]
+            if self._last_ending.get(name := item_id(term.item)) is term:
+                del self._last_ending[name]
             self._release()
 
     def _release(self) -> None:
@@ -329,12 +348,12 @@ class Supervisor(Generic[Key]):
                 self._client.release(self, view.cluster_id, view.version)
 
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        task = self.state.loop.create_task(coroutine, context=self.state.context.copy())
-        self._helpers.add(task)
+        task = start_task(self.state.loop, coroutine, self.state.context.copy())
+        self._helpers[task] = None
         task.add_done_callback(self._on_helper_ended)
 
     def _on_helper_ended(self, task: asyncio.Task[None]) -> None:
-        self._helpers.discard(task)
+        del self._helpers[task]
         if not task.cancelled() and (error := task.exception()) is not None:
             self._fail(error)
 
@@ -349,7 +368,7 @@ class Supervisor(Generic[Key]):
     async def _run(self) -> None:
         """Follow the views until the block retires; then withdraw the offer and end all terms."""
         state = self.state
-        following = state.loop.create_task(self._follow())
+        following = start_task(state.loop, self._follow())
         following.add_done_callback(self._on_changes_ended)
         try:
             patience = await asyncio.shield(self._retiring)
@@ -383,6 +402,8 @@ class Supervisor(Generic[Key]):
         if not (state.owned or self._ending or has_company):
             return False
         announced = state.announce()
+        if self._client.has_many_blocks and self._job.save is None and not self._leaves:
+            return False  # blocks end one after the other, and each would wait for a view of its own
         announced.add_done_callback(lambda _: state.call_soon(state.changed.fire))
 
         def agreed() -> bool:
@@ -405,6 +426,7 @@ class Supervisor(Generic[Key]):
         self.state.stopped, self.state.view = True, None
         for task in (following, *self._helpers):
             task.cancel()
+        self._holders.stop()
         for stop_serving in self._services:
             stop_serving()
         self.state.lose_all(self._mark_lost)
@@ -427,7 +449,7 @@ class Supervisor(Generic[Key]):
                 return
             self._close(term)
         if self.offer is not None:
-            self._client.give_up(self)
+            self._client.give_up(self, self.state.last_owned)
         self._reporter.stop()
         self._client.unregister(self)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from math import inf
@@ -13,8 +14,9 @@ from rapid.runtime.clock import clock
 from rapid.runtime.contained import is_own_end
 from rapid.runtime.lease import current
 from rapid.views.hashing import Key
-from rapid.work.guard import Guarded, Result, WorkLease
+from rapid.work.guard import Guarded, Result, WorkLease, start_task
 from rapid.work.job import MAX_RETRY_FACTOR, retry_pause
+from rapid.work.origin import Origin, find_origin
 
 if TYPE_CHECKING:
     from rapid.protocol.lease.ownership import Loss
@@ -54,13 +56,18 @@ class Term(Generic[Key]):
         """The lease on the item, once a view has taken it away."""
         self.tasks: dict[Task, bool] = {}
         """The tasks that run the application's functions, and whether each was cancelled."""
-        self.calls: set[Task] = set()
-        """Those of ``tasks`` that run the handler."""
+        self.calls: dict[Task, Origin] = {}
+        """Those of ``tasks`` that run the handler, each with the origin of its call."""
+        self.source: object = None
+        """Identifies the hand-off with which the term began, if any."""
         self.started = False
         """Whether the term was started and not interrupted since."""
         self.restored = False
         self.serving = False
         """Whether the handler takes calls."""
+        self.horizon = -1
+        """Once the item is lost, the newest origin of the nested calls that the handler still takes."""
+        self.draining = False
         self.in_run = False
         self.returned = False
         self.failing_until = -inf
@@ -94,17 +101,41 @@ class Term(Generic[Key]):
 
     def spawn(self, coroutine: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         """Run a coroutine as a task that :meth:`interrupt` cancels."""
-        task = self.block.loop.create_task(coroutine, context=self.block.context.copy())
+        task = start_task(self.block.loop, coroutine, self.block.context.copy())
         self.tasks[task] = False
         task.add_done_callback(self.tasks.pop)
         return task
 
-    async def call(self, function: Callable[..., Awaitable[Result]], *arguments: object) -> Result:
-        """Call a function of the application with the item, under the lease."""
+    async def call(
+        self, function: Callable[..., Awaitable[Result]], *arguments: object, origin: Origin | None = None
+    ) -> Result:
+        """Call a function of the application with the item, under the lease. A handler has an ``origin``."""
+        call = _invoke(function, self.item, *arguments)
         if not self.block.job.exclusive:
-            return await function(self.item, *arguments)
+            return await call
         current.set(self.lease)
-        return await Guarded(function(self.item, *arguments), self.lease)
+        find_origin.set(self._find_own_origin if origin is None else lambda: origin)
+        try:
+            return await Guarded(call, self.lease)
+        finally:
+            origin = None  # no move waits for the tasks that the handler has left behind
+
+    def lose(self, loss: Loss) -> None:
+        """Take no further calls, except nested ones that the running calls may wait for."""
+        if self.serving:
+            self.horizon = max([loss.last, *(origin.version for origin in self.calls.values())])
+        self.loss, self.serving = loss, False
+
+    def takes_nested(self, origin: Origin) -> bool:
+        """Return whether the handler of a lost item still takes a nested call."""
+        is_due = self.started and origin.version <= self.horizon and (origin.drains or not self.draining)
+        return is_due and self.lease.remaining > self.block.margin
+
+    def _find_own_origin(self) -> Origin | None:
+        """Return the origin of the calls of ``run`` and ``drain``, for which only a hand-off waits."""
+        if self.loss is None or self.closed:
+            return None
+        return Origin(max(self.horizon, self.loss.last), drains=True)
 
     def interrupt(self) -> float:
         """Cancel all functions, and return the seconds that they have to end."""
@@ -197,28 +228,46 @@ class Term(Generic[Key]):
         return None
 
 
+async def _invoke(function: Callable[..., Awaitable[Result]], *arguments: object) -> Result:
+    result = function(*arguments)
+    if not inspect.isawaitable(result):
+        raise TypeError(
+            f"{function!r} returned {type(result).__name__}, which cannot be awaited: define it with "
+            "`async def`, or use the blocks of rapid.blocking"
+        )
+    return await result
+
+
 class _TermLease(WorkLease):
     """The lease that ``cluster.lease`` gives to the functions of a term."""
 
     def __init__(self, term: Term[Any]) -> None:
         super().__init__(term.lease_end, term.block.client)
         self._term = term
+        self.cancels_children = term.block.job.cancel_tasks
 
     @property
     def token(self) -> FencingToken:
         return self._term.token
 
-    def stops(self, task: Task) -> bool:
+    @property
+    def duration(self) -> float:
+        return self._term.block.ownership.duration
+
+    def stop(self, task: Task) -> bool:
         term = self._term
         if term.ended_in_time:
-            # a library may have started this task for the whole process, such as that of a connection pool
-            term.reporter.strayed(term.item, task)
             return False
         if task in term.tasks:
             term.tasks[task] = True
-        if term.started:
-            term.interrupt()
+        term.interrupt()
         return True
+
+    def unfinished(self) -> list[Task]:
+        return [task for task in self._term.tasks if not task.done()]
+
+    def strayed(self, task: Task) -> None:
+        self._term.reporter.strayed(self._term.item, task)
 
     async def _wait_for_change(self) -> None:
         await self._term.block.changed.wait()

@@ -13,11 +13,11 @@ class Wakeup:
     """Wakes all waiting tasks of one event loop at each :meth:`fire`."""
 
     def __init__(self) -> None:
-        self._waiters: set[asyncio.Future[None]] = set()
+        self._waiters: dict[asyncio.Future[None], None] = {}
 
     def fire(self) -> None:
         """Wake all waiting tasks."""
-        waiters, self._waiters = self._waiters, set()
+        waiters, self._waiters = self._waiters, {}
         for waiter in waiters:
             _wake(waiter)
 
@@ -25,12 +25,12 @@ class Wakeup:
         """Wait until the next :meth:`fire`, for at most so many seconds."""
         loop = asyncio.get_running_loop()
         waiter = loop.create_future()
-        self._waiters.add(waiter)
+        self._waiters[waiter] = None
         timer = None if seconds == inf else loop.call_later(seconds, _wake, waiter)
         try:
             await waiter
         finally:
-            self._waiters.discard(waiter)
+            self._waiters.pop(waiter, None)
             if timer is not None:
                 timer.cancel()
 

@@ -23,6 +23,7 @@ from rapid import (
 from rapid.overlay.member import ClusterId
 from rapid.protocol.outputs import Installed, LeaseRenewed
 from rapid.runtime.clock import clock
+from rapid.runtime.environment import MACHINE
 from rapid.runtime.feed import Feed
 from rapid.runtime.lease_client import LeaseClient
 
@@ -63,6 +64,7 @@ class Driver:
         self.counts: list[str] = []
         self.count = self.counts.append
         self.calls = Mock()
+        self.environment = MACHINE
 
     def call(self, function: Callable[[], object]) -> None:
         function()
@@ -114,7 +116,7 @@ class Stage:
         for item in changes:
             self.feed.publish(item)
             if isinstance(item, ViewChange | ViewGap):
-                installed = Mock(cluster_id=item.view.cluster_id, version=item.view.version)
+                installed = Mock(cluster_id=item.view.cluster_id, version=item.view.version, level=4)
                 installed.summarise.return_value = ()
                 self.lease.on_installed(Installed(installed, None, 0))
                 if self.others_follow and self.driver.uses_lease:

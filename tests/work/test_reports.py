@@ -11,6 +11,7 @@ import pytest
 from structlog.testing import capture_logs
 
 import rapid
+from rapid.runtime.environment import MACHINE
 from rapid.work.job import retry_pause
 from tests.runtime.library_loop import until
 
@@ -38,7 +39,7 @@ def test_an_exception_is_printed_without_any_logging_setup():
 
 
 def test_the_pause_doubles_up_to_32_times(monkeypatch):
-    monkeypatch.setattr("random.random", lambda: 0.5)
+    monkeypatch.setattr(MACHINE.random, "random", lambda: 0.5)
     assert [retry_pause(1.0, failures) for failures in (1, 2, 3, 6, 7, 10**6)] == [1, 2, 4, 32, 32, 32]
 
 
@@ -133,7 +134,7 @@ async def test_a_child_task_takes_no_step_after_the_lease(style):
             await forever()
 
     stage.tell(change(1))
-    async with rapid.singleton(stage, run, exclusive=True):
+    async with rapid.singleton(stage, run, exclusive=True, cancel_tasks=style == "task"):
         stage.renew(1, 0.2)
         await until(lambda: "ended" in steps)
     assert "two" not in steps
@@ -169,7 +170,10 @@ async def test_failures_of_many_shards_are_all_counted_and_logged_in_part(stage)
             stage.renew(1, 90.0)
             await until(lambda: len(stage.counts) == 100)
             assert stage.lease.blocks[0].status().failing == 100
-    assert [log["event"] for log in logs[:-1]] == ["a shard failed and is run again"] * 10
+    assert [log["event"] for log in logs[:-1]] == [
+        "a shard failed and is run again",
+        "a singleton failed and is run again",  # its name in 0.1.0
+    ] * 10
     assert logs[-1]["records"] == 90
 
 

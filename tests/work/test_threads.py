@@ -64,7 +64,7 @@ class Work:
 def test_the_arguments_are_those_of_the_asynchronous_blocks(name: str) -> None:
     ours, theirs = (inspect.signature(getattr(module, name)).parameters for module in (blocking, rapid))
     assert [(one.name, one.default, one.kind) for one in ours.values()] == [
-        (one.name, one.default, one.kind) for one in theirs.values()
+        (one.name, one.default, one.kind) for one in theirs.values() if one.name != "cancel_tasks"
     ]
 
 

@@ -7,7 +7,7 @@ from math import inf
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Member
 from rapid.protocol.lease.drift import at_least
-from rapid.protocol.lease.offers import OFFERS, OFFERS_LEVEL, read_offers
+from rapid.protocol.lease.offers import OFFERS_LEVEL, has_offers, read_offers
 
 
 class Durations:
@@ -39,5 +39,5 @@ class Durations:
 
 def _find_leases(members: tuple[Member, ...]) -> frozenset[float]:
     """Return the durations that these members announce."""
-    marked = [member for member in members if OFFERS in member.metadata]
+    marked = [member for member in members if member.metadata and has_offers(member)]
     return frozenset([offers[0].lease for member in marked if (offers := read_offers(member.metadata))])

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import NamedTuple
 
-from rapid.overlay.member import Member
+from xxhash import xxh3_64_hexdigest
+
+from rapid.errors import MetadataError
+from rapid.overlay.member import PACKED_LIMIT, PACKED_OFFERS, Member
 
 OFFERS = "rapid.work"
 """The metadata key of a member's offers. Applications never see it."""
@@ -14,6 +17,12 @@ OFFERS_LEVEL = 3
 """The first protocol level at which offers decide who gets an item."""
 IDLE = {"rapid.exclusive": "no"}
 """The metadata of a member that does no exclusive work. Below ``OFFERS_LEVEL`` all others get items."""
+EXCLUSIVE_KINDS = ("shards", "singleton")
+"""The kinds of offers that take items under a lease."""
+SHORT_NAME = 17
+"""The most bytes of a name that is never replaced by its hash."""
+UNPACKED_LIMIT = 2 * 1024 * 1024
+"""The most bytes that a member inflates for another's packed offers."""
 LONGEST = 86400.0
 """The most seconds that an offer may announce, as a lease or as a hand-off."""
 
@@ -24,7 +33,7 @@ class Offer(NamedTuple):
     kind: str
     """``"shards"`` or ``"singleton"``."""
     name: str
-    """The name of the block."""
+    """The name of the block, or a hash of it when the member's names take too much room."""
     lease: float
     """The member's ``settings.lease``."""
     items: str = ""
@@ -40,6 +49,32 @@ class Offer(NamedTuple):
     """False while the member hands off its items and takes no new ones."""
     declined: tuple[int, ...] = ()
     """Hashes of the items that keep failing on this member."""
+
+
+class Offers(tuple[Offer, ...]):
+    """The offers of one member."""
+
+    @cached_property
+    def _by_name(self) -> dict[tuple[str, str], list[Offer]]:
+        index: dict[tuple[str, str], list[Offer]] = {}
+        for offer in self:
+            index.setdefault((offer.kind, shorten(offer.name)), []).append(offer)
+        return index
+
+    def named(self, kind: str, name: str) -> list[Offer]:
+        """Return the offers for one block. Unnamed blocks of one member give several."""
+        return self._by_name.get((kind, shorten(name)), [])
+
+
+def select_offers(offers: tuple[Offer, ...], kind: str, name: str) -> list[Offer]:
+    """Return a member's offers for one block, without a search if they come from :func:`read_offers`."""
+    return (offers if isinstance(offers, Offers) else Offers(offers)).named(kind, name)
+
+
+def shorten(name: str) -> str:
+    """Return a short name as it is, and the hash of any other. Idempotent."""
+    encoded = name.encode(errors="surrogatepass")
+    return name if len(encoded) <= SHORT_NAME else "#" + xxh3_64_hexdigest(encoded)
 
 
 def is_idle(member: Member) -> bool:
@@ -60,21 +95,57 @@ def encode_offers(offers: Iterable[Offer]) -> str:
     return json.dumps(rows, separators=(",", ":"))
 
 
-def read_offers(metadata: Mapping[str, str]) -> tuple[Offer, ...]:
+def pack_offers(offers: Iterable[Offer]) -> str:
+    """Return the offers as the value of ``PACKED_OFFERS``: compressed, with hashed names if need be.
+
+    Raises:
+        MetadataError: They exceed the limit all the same.
+    """
+    import base64
+    import zlib
+
+    offers = tuple(offers)
+    for form in (offers, (offer._replace(name=shorten(offer.name)) for offer in offers)):
+        rows = encode_offers(form).encode()
+        packed = base64.b85encode(zlib.compress(rows)).decode()
+        if len(rows) <= UNPACKED_LIMIT and len(packed) <= PACKED_LIMIT:
+            return packed
+    raise MetadataError(f"{len(offers)} blocks take {len(packed)} bytes, and the limit is {PACKED_LIMIT}")
+
+
+def has_offers(member: Member) -> bool:
+    """Return whether a member's metadata contain offers."""
+    return OFFERS in member.metadata or PACKED_OFFERS in member.metadata
+
+
+def read_offers(metadata: Mapping[str, str]) -> Offers:
     """Return the offers in a member's metadata. An invalid value offers nothing."""
-    text = metadata.get(OFFERS)
-    return () if text is None else _decode(text)
+    if (text := metadata.get(OFFERS)) is not None:
+        return _decode(text)
+    return Offers() if (text := metadata.get(PACKED_OFFERS)) is None else _unpack(text)
 
 
 @lru_cache(maxsize=256)
-def _decode(text: str) -> tuple[Offer, ...]:
+def _decode(text: str) -> Offers:
     import json
 
     try:
         # a later version may append fields
-        return tuple(_check(Offer(*row[: len(Offer._fields)])) for row in json.loads(text))
+        return Offers(_check(Offer(*row[: len(Offer._fields)])) for row in json.loads(text))
     except (ValueError, TypeError, KeyError, RecursionError):
-        return ()
+        return Offers()
+
+
+@lru_cache(maxsize=16)
+def _unpack(text: str) -> Offers:
+    import base64
+    import zlib
+
+    try:
+        rows = zlib.decompressobj().decompress(base64.b85decode(text), UNPACKED_LIMIT).decode()
+    except (ValueError, zlib.error):
+        return Offers()
+    return _decode.__wrapped__(rows)  # that cache is for values within the limit of the metadata
 
 
 def _check(offer: Offer) -> Offer:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
-from dataclasses import dataclass
+from collections.abc import Collection, Hashable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from math import inf
-from typing import Generic, NamedTuple, TypeVar
+from types import MappingProxyType
+from typing import Generic, TypeVar
 
 from rapid.protocol.lease.drift import at_least, at_least_there
 
@@ -14,14 +15,15 @@ GOES_ON = 0.25
 """The part of the remaining lease for which lost work continues until all members know its next owner."""
 
 
-class _Claim(NamedTuple):
-    """An item that each version since ``since`` gives to this member."""
+@dataclass(eq=False, slots=True)
+class _Claim:
+    """Items that each version since ``since`` gives to this member."""
 
     since: int
     waited: float
-    """When the leases of all earlier owners have ended, even if nobody has released anything."""
-    follows: bool
-    """Whether this member saw the version before ``since``. Only then does it accept a hand-off."""
+    """When the leases on earlier versions have ended."""
+    holders: dict[Hashable, float] = field(default_factory=dict)
+    """The members that may keep one of the items for a hand-off, and when their extensions have ended."""
 
 
 @dataclass(eq=False, slots=True)
@@ -44,16 +46,27 @@ class Ownership(Generic[Item]):
 
     All times are on the clock that drives this member's node. Pass the views in order, each before the
     application releases it.
+
+    Args:
+        duration: The member's ``settings.lease``.
+        inherited: The cluster and the last version in which an earlier block of this member, or an earlier
+            process with its state file, may have worked.
     """
 
-    def __init__(self, duration: float) -> None:
+    def __init__(self, duration: float, inherited: tuple[object, int] = (None, 0)) -> None:
         self.duration = duration
         """The longest lease that any member may hold."""
+        self._own_duration = duration
+        self._inherited = inherited
         self._claims: dict[Item, _Claim] = {}
+        self._received: dict[int, _Claim] = {}
+        """The claims of the items that were handed off in the present version, by ``since``."""
         self._cluster_id: object = None
         self._version = 0
         self._settled: tuple[object, int] = (None, 0)
         """The newest settled version, and its cluster."""
+        self._losers: dict[Hashable, int] = {}
+        """The members that may have lost items after that version, each with the last such version."""
         self._lease: tuple[object, int, float] = (None, 0, -inf)
         """The newest lease, with its cluster and version."""
         self.until = -inf
@@ -61,6 +74,11 @@ class Ownership(Generic[Item]):
         self.loss = Loss(None, 0, -inf, -inf, 0.0)
         """The lease on the items that :meth:`follow` or :meth:`lose_all` returned last."""
         self._extended: list[Loss] = []
+
+    @property
+    def followed(self) -> tuple[object, int]:
+        """The cluster and the version of the newest view."""
+        return self._cluster_id, self._version
 
     def follow(
         self,
@@ -71,7 +89,8 @@ class Ownership(Generic[Item]):
         *,
         skipped: bool,
         granted: float = 0.0,
-        handoff: float = 0.0,
+        handoffs: Mapping[Hashable, float] = MappingProxyType({}),
+        losers: Iterable[Hashable] | None = None,
     ) -> list[Item]:
         """Take the items that a view gives to this member, and return the items that it loses.
 
@@ -79,17 +98,24 @@ class Ownership(Generic[Item]):
             skipped: Whether this member may have missed versions. It then loses all items, and may begin
                 again with those that it gets back.
             granted: The hand-off time that the view announces for this member.
-            handoff: The longest hand-off time that the view announces for any member.
+            handoffs: The hand-off time of each member for which the view announces one.
+            losers: The members from which the view takes items; None when any may have lost some.
         """
         follows = not skipped and cluster_id == self._cluster_id
         for loss in self._extended:
             if not follows or granted < loss.granted:
                 loss.limit = loss.until
         self._start_loss(granted if follows else 0.0)
+        self._cluster_id, self._version, self._received = cluster_id, version, {}
+        self._note_losers(handoffs if losers is None or not follows else losers, handoffs)
+        waited = now + at_least(self.duration)
+        for claim in self._distinct_claims():
+            # an extension stops with a view that does not announce it, such as the removal of its member
+            for holder in claim.holders.keys() - handoffs.keys():
+                claim.holders[holder] = min(claim.holders[holder], waited)
+        new = _Claim(version, waited, {one: waited + at_least_there(handoffs[one]) for one in self._losers})
         old, kept = self._claims, self._claims if follows else {}
-        new = _Claim(version, now + at_least(self.duration) + at_least_there(handoff), follows)
         self._claims = {item: kept.get(item, new) for item in items}
-        self._cluster_id, self._version = cluster_id, version
         self._extend()
         return [item for item, claim in old.items() if self._claims.get(item) is not claim]
 
@@ -114,29 +140,66 @@ class Ownership(Generic[Item]):
         """Return the items that this member may begin or continue now."""
         if now >= self.until:
             return []
-        cleared = {claim for claim in set(self._claims.values()) if now >= self._cleared_at(claim)}
+        cleared = {claim for claim in self._distinct_claims() if now >= self._cleared_at(claim)}
         return [item for item, claim in self._claims.items() if claim in cleared]
 
     def due(self, now: float) -> float:
         """Return when :meth:`free` next changes without another view or lease."""
-        waits = map(self._cleared_at, set(self._claims.values()))
+        waits = map(self._cleared_at, self._distinct_claims())
         return min((at for at in (self.until, *waits) if at > now), default=inf)
 
-    def may_hand_off(self, loss: Loss, now: float) -> bool:
-        """Return whether a lost item may go to its owner in the newest view.
+    def awaited(self, now: float) -> dict[Hashable, float]:
+        """Return the members whose extensions delay items, each with the time from which they do."""
+        awaited: dict[Hashable, float] = {}
+        for claim in self._distinct_claims():
+            if now < self._cleared_at(claim):
+                for holder, until in claim.holders.items():
+                    if until > max(now, claim.waited):
+                        awaited[holder] = min(claim.waited, awaited.get(holder, inf))
+        return awaited
 
-        An owner in between waits until ``loss.limit`` at least, so its own lease must have ended by then.
+    def holds_only(self, holder: Hashable, cluster_id: object, version: int, items: Collection[Item]) -> None:
+        """Take a member's statement that it has followed a version, and keeps only these lost items."""
+        released: dict[_Claim, _Claim] = {}
+        for claim in self._distinct_claims():
+            if holder in claim.holders and self._covers(claim, cluster_id, version):
+                others = {one: until for one, until in claim.holders.items() if one != holder}
+                released[claim] = replace(claim, holders=others)
+        for item, claim in self._claims.items():
+            if claim in released and item not in items:
+                self._claims[item] = released[claim]
+
+    def may_hand_off(self, loss: Loss, now: float) -> bool:
+        """Return whether no member can begin a lost item any more, except its owner in the newest view.
+
+        An owner in between waits until ``loss.limit`` at least, so its lease must have ended by then. That
+        lease is no longer than this member's, which all those views announce.
         """
-        direct = self._version == loss.last + 1
-        return loss.cluster_id == self._cluster_id and (direct or now + at_least(self.duration) <= loss.limit)
+        unreachable = self._version == loss.last + 1 or now + at_least(self._own_duration) <= loss.limit
+        return loss.cluster_id == self._cluster_id and unreachable
 
     def receive(self, cluster_id: object, version: int, item: Item) -> bool:
-        """Take a hand-off to the owner in ``version``, and return whether it frees the item."""
+        """Take a hand-off to the owner in ``version``, and return whether it frees the item.
+
+        It does unless this member may have worked on the item in that version or a later one. The caller
+        knows that for the present claim.
+        """
         claim = self._claims.get(item)
-        if claim is None or not claim.follows or not self._covers(claim, cluster_id, version):
+        if claim is None or not self._covers(claim, cluster_id, version):
             return False
-        self._claims[item] = claim._replace(waited=-inf)
+        if cluster_id == self._inherited[0] and version <= self._inherited[1]:
+            return False
+        self._claims[item] = self._received.setdefault(claim.since, _Claim(claim.since, -inf))
         return True
+
+    def _distinct_claims(self) -> Iterable[_Claim]:
+        return dict.fromkeys(self._claims.values())
+
+    def _note_losers(self, losers: Iterable[Hashable], handoffs: Mapping[Hashable, float]) -> None:
+        """Remember who may still keep a lost item: nobody does after a settled version."""
+        settled = self._settled[1] if self._settled[0] == self._cluster_id else 0
+        known = self._losers | dict.fromkeys(losers, self._version)
+        self._losers = {one: at for one, at in known.items() if at > settled and one in handoffs}
 
     def _start_loss(self, granted: float) -> None:
         self.loss = Loss(self._cluster_id, self._version, self.until, self.until + granted, granted)
@@ -150,7 +213,9 @@ class Ownership(Generic[Item]):
                 loss.until = min(loss.limit, self.until)
 
     def _cleared_at(self, claim: _Claim) -> float:
-        return -inf if self._covers(claim, *self._settled) else claim.waited
+        if self._covers(claim, *self._settled):
+            return -inf
+        return max((claim.waited, *claim.holders.values()))
 
     def _covers(self, claim: _Claim, cluster_id: object, version: int) -> bool:
         return cluster_id == self._cluster_id and claim.since <= version <= self._version

@@ -126,7 +126,7 @@ class Application:
                     now,
                     skipped=unseen,
                     granted=self.handoff,
-                    handoff=self.handoff,
+                    handoffs={"others": self.handoff},
                 )
                 self._view = view
             case LeaseRenewed():

@@ -119,7 +119,7 @@ def test_an_extension_stops_with_a_view_that_does_not_announce_it() -> None:
 
 
 def test_a_new_owner_waits_for_the_announced_hand_off_time_too(mine: Ownership[str]) -> None:
-    mine.follow("c", 6, ["new"], 3.0, skipped=False, handoff=9.0)
+    mine.follow("c", 6, ["new"], 3.0, skipped=False, handoffs={"p": 9.0})
     mine.renewed("c", 6, 99.0, settled=False)
     assert mine.due(3.0) == pytest.approx(3.0 + WAIT + 11.0)
 
@@ -135,7 +135,68 @@ def test_a_hand_off_frees_only_the_claim_that_its_version_names() -> None:
     assert mine.receive("c", 6, "x")
     assert mine.free(3.0) == ["x"]
     mine.follow("c", 9, ["x"], 4.0, skipped=True)
-    assert not mine.receive("c", 9, "x"), "an earlier process may have taken it"
+    assert not mine.receive("c", 6, "x"), "it has worked on it since"
+    assert mine.receive("c", 9, "x"), "skipped views do not matter"
+
+
+def test_no_hand_off_is_taken_for_a_version_in_which_an_earlier_block_may_have_worked() -> None:
+    mine = Ownership(T, ("c", 5))
+    mine.follow("c", 5, ["x"], 0.0, skipped=False)
+    assert not mine.receive("c", 5, "x")
+    mine.follow("c", 6, ["x"], 0.0, skipped=False)
+    assert mine.receive("c", 6, "x")
+
+
+def waiting(losers=("p",)) -> Ownership[str]:
+    """Has x and y since version 6, at time 3. The members p and q may keep items for 9 s."""
+    mine = settled()
+    mine.follow("c", 6, ["x", "y"], 3.0, skipped=False, handoffs={"p": 9.0, "q": 9.0}, losers=losers)
+    mine.renewed("c", 6, 99.0, settled=False)
+    return mine
+
+
+def test_only_members_that_have_lost_items_are_awaited() -> None:
+    assert waiting().awaited(3.0) == {"p": 3.0 + WAIT}
+    assert list(waiting(None).awaited(3.0)) == ["p", "q"]
+    assert waiting(["crashed"]).free(3.0 + WAIT) == ["x", "y"]
+
+
+def test_a_former_loser_is_awaited_until_a_version_is_settled() -> None:
+    for is_settled, awaited in ((False, ["p"]), (True, [])):
+        mine = waiting()
+        mine.renewed("c", 6, 99.0, settled=is_settled)
+        mine.follow("c", 7, ["z"], 4.0, skipped=False, handoffs={"p": 9.0}, losers=["crashed"])
+        assert list(mine.awaited(4.0)) == awaited
+
+
+def test_after_skipped_versions_everybody_is_awaited() -> None:
+    mine = settled()
+    mine.follow("c", 9, ["x"], 3.0, skipped=True, handoffs={"p": 9.0}, losers=[])
+    assert list(mine.awaited(3.0)) == ["p"]
+
+
+def test_an_answer_frees_the_items_that_it_does_not_name_after_one_lease() -> None:
+    mine = waiting()
+    mine.holds_only("p", "c", 6, ["y"])
+    assert mine.free(3.0 + T) == []
+    assert mine.free(3.0 + WAIT) == ["x"]
+    mine.holds_only("p", "c", 6, [])
+    assert (mine.free(3.0 + WAIT), mine.awaited(3.0)) == (["x", "y"], {})
+
+
+@pytest.mark.parametrize("answer", [("p", "c", 5), ("p", "c", 7), ("p", "other", 6), ("q", "c", 6)])
+def test_an_answer_counts_only_for_the_versions_of_the_claim(answer) -> None:
+    """In an earlier version it still had the item. In a later one it may have passed it to another owner."""
+    mine = waiting()
+    mine.holds_only(*answer, [])
+    assert mine.free(3.0 + WAIT) == []
+
+
+def test_a_holder_is_awaited_for_one_lease_after_its_removal() -> None:
+    mine = waiting()
+    mine.follow("c", 7, ["x", "y"], 5.0, skipped=False, handoffs={"q": 9.0}, losers=[])
+    assert mine.free(5.0 + T) == []
+    assert mine.free(5.0 + WAIT) == ["x", "y"]
 
 
 def test_a_hand_off_skips_an_owner_only_while_that_cannot_begin() -> None:
