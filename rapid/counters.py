@@ -130,7 +130,7 @@ COUNTERS: Final[dict[str, str]] = {
     "dropped:frame": "Frames whose write failed or was cancelled.",
     "dropped:stream": "Messages that were queued for a stream when it ended.",
     "dropped:closed": "Messages that were to be sent after this member had been closed.",
-    "dropped:reply": "Replies to a stream that had ended.",
+    "dropped:reply": "Replies to a stream that had ended, and responses beyond the byte limit of a service.",
     "dropped:own_alert": "Alerts about joiners beyond the number that this member may report.",
     "dropped:proposal": "Proposals of other members beyond the number that is kept.",
     "dropped:write": "Writes of agreed values by other members beyond the memory that is kept for them.",
