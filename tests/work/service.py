@@ -1,10 +1,12 @@
 """A sharded counter on real members, and a record of what its functions did."""
 
 import asyncio
+import functools
+import inspect
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import rapid
-from rapid.testing import Network
+from rapid.testing import Network, virtual
 
 # under load a member must not be removed by mistake
 SETTINGS = rapid.Settings.local(probe_interval=0.5, probe_timeout=0.5, quorum_timeout=10.0, lease=1.0)
@@ -78,3 +80,19 @@ async def laboratory():
             yield Lab(network, stack)
         finally:
             await network.close()  # so that no block waits for a hand-off
+
+
+def in_virtual_time(test):
+    """Give an async test a ``lab`` in virtual time, instead of the fixture in real time."""
+    others = [one for name, one in inspect.signature(test).parameters.items() if name != "lab"]
+
+    @functools.wraps(test)
+    async def run(network, **fixtures):
+        async with AsyncExitStack() as stack:
+            await test(lab=Lab(network, stack), **fixtures)
+            await asyncio.gather(*(member.close() for member in network.members))
+
+    network = inspect.Parameter("network", inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    del run.__wrapped__
+    run.__signature__ = inspect.Signature([network, *others])
+    return virtual(run, settings=SETTINGS)

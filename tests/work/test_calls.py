@@ -10,9 +10,10 @@ import rapid
 from rapid import blocking
 from rapid.testing import Network
 
-from .service import SETTINGS
+from .service import SETTINGS, in_virtual_time
 
 
+@in_virtual_time
 async def test_no_call_is_lost_or_repeated_while_members_come_and_go(lab):
     gateway = await lab.network.add()
     front = await lab.enter(rapid.shards(gateway, 8, name="counter"))
@@ -51,7 +52,7 @@ async def test_no_call_is_lost_or_repeated_while_members_come_and_go(lab):
         await front.call(0, "text")
 
 
-@pytest.mark.verify
+@in_virtual_time
 async def test_after_a_crash_the_next_owner_restores_none_and_calls_follow(lab):
     workers = [await lab.counter() for _ in range(3)]
     await lab.steady([worker.block for worker in workers], range(8))
@@ -63,7 +64,7 @@ async def test_after_a_crash_the_next_owner_restores_none_and_calls_follow(lab):
     assert await caller.block.call(shard, b"", timeout=30) == b"1"
 
 
-@pytest.mark.verify
+@in_virtual_time
 async def test_a_lapse_of_the_lease_keeps_the_state(lab):
     voter = await lab.network.add()
     worker = await lab.counter(await lab.network.add(votes=False), names=1)
@@ -75,7 +76,7 @@ async def test_a_lapse_of_the_lease_keeps_the_state(lab):
     assert worker.restored == [(0, None)]
 
 
-@pytest.mark.verify
+@in_virtual_time
 async def test_the_lease_inside_a_handler_belongs_to_its_own_cluster(lab):
     mine, other = await lab.network.add(), await lab.network.add(seeds=[])
 

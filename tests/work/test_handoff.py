@@ -2,18 +2,18 @@
 
 import asyncio
 
-import pytest
 from structlog.testing import capture_logs
 
 import rapid
 
-from .service import SETTINGS, forever
+from .service import SETTINGS, forever, in_virtual_time
 
 
 def first_choice(view):
     return rapid.HashRing([member for member in view.members if "first" in member.metadata] or view.members)
 
 
+@in_virtual_time
 async def test_a_slow_drain_outlasts_the_lease_and_holds_up_no_other_shard(lab):
     may_end, steps = asyncio.Event(), []
 
@@ -41,7 +41,7 @@ async def test_a_slow_drain_outlasts_the_lease_and_holds_up_no_other_shard(lab):
     assert not slow.cluster.stats["drains_cut"]
 
 
-@pytest.mark.verify
+@in_virtual_time
 async def test_only_the_slow_shard_waits_and_its_cut_drain_is_reported(lab):
     blocked = asyncio.Event()
 
@@ -66,7 +66,7 @@ async def test_only_the_slow_shard_waits_and_its_cut_drain_is_reported(lab):
     assert (cut["item"], cut["reason"]) == (slow_shard, "handoff_timeout is 1.5 s")
 
 
-@pytest.mark.verify
+@in_virtual_time
 async def test_a_failed_save_is_reported_and_the_next_owner_restores_none(lab):
     async def save(shard):
         return "text"
@@ -81,7 +81,7 @@ async def test_a_failed_save_is_reported_and_the_next_owner_restores_none(lab):
     assert any("must be bytes" in str(entry.get("exc_info")) for entry in logs)
 
 
-@pytest.mark.verify
+@in_virtual_time
 async def test_state_waits_for_a_placement_that_names_the_next_owner(lab):
     async def place(view):
         return {"a": next((member.endpoint for member in view.members if "host" in member.metadata), None)}
@@ -95,7 +95,7 @@ async def test_state_waits_for_a_placement_that_names_the_next_owner(lab):
     assert await first.block.call("a", b"", timeout=30) == b"2"
 
 
-@pytest.mark.verify
+@in_virtual_time
 async def test_twin_blocks_that_only_drain_never_free_each_others_shards(lab):
     running, may_end = [], asyncio.Event()
 
@@ -126,7 +126,7 @@ async def test_twin_blocks_that_only_drain_never_free_each_others_shards(lab):
     await lab.until(lambda: theirs[0].running and theirs[1].running)
 
 
-@pytest.mark.verify
+@in_virtual_time
 async def test_the_last_member_says_once_that_its_state_is_dropped(lab):
     last = await lab.counter()
     await lab.until(lambda: len(last.block.running) == 8)

@@ -13,9 +13,8 @@ import pytest
 
 import rapid
 from rapid import Cluster, Endpoint, FencingToken, MemberState, Settings
+from rapid.testing import virtual
 from tests.runtime.library_loop import until
-
-from .fakes import ANY
 
 
 class Ledger:
@@ -46,13 +45,15 @@ def led_by(clusters: list[Cluster]) -> Cluster:
 
 
 @asynccontextmanager
-async def members(count: int, ledger: Ledger, **settings: float) -> AsyncIterator[list[Cluster]]:
+async def members(
+    network: Any, count: int, ledger: Ledger, **settings: float
+) -> AsyncIterator[list[Cluster]]:
     """Members that agree, each with its singleton."""
     async with AsyncExitStack() as stack:
         clusters: list[Cluster] = []
         for _ in range(count):
             cluster = Cluster(
-                ANY,
+                network.address(),
                 seeds=[clusters[0].endpoint] if clusters else [],
                 settings=Settings.local(**settings),
             )
@@ -63,9 +64,10 @@ async def members(count: int, ledger: Ledger, **settings: float) -> AsyncIterato
         yield clusters
 
 
-async def test_one_of_three_members_runs_the_singleton_and_another_takes_over() -> None:
+@virtual
+async def test_one_of_three_members_runs_the_singleton_and_another_takes_over(network: Any) -> None:
     ledger = Ledger()
-    async with members(3, ledger) as clusters:
+    async with members(network, 3, ledger) as clusters:
         leader = led_by(clusters)
         await until(lambda: ledger.running == {leader.endpoint})
         before = ledger.tokens[-1]
@@ -77,9 +79,10 @@ async def test_one_of_three_members_runs_the_singleton_and_another_takes_over() 
         await leader.leave()
 
 
-async def test_a_leader_that_leaves_ends_its_function_before_another_begins() -> None:
+@virtual
+async def test_a_leader_that_leaves_ends_its_function_before_another_begins(network: Any) -> None:
     ledger = Ledger()
-    async with members(3, ledger) as clusters:
+    async with members(network, 3, ledger) as clusters:
         leader = led_by(clusters)
         await until(lambda: ledger.running == {leader.endpoint})
         before = ledger.tokens[-1]
@@ -120,8 +123,8 @@ class ExclusiveJob:
 
 
 @asynccontextmanager
-async def exclusive_job() -> AsyncIterator[ExclusiveJob]:
-    async with members(3, Ledger()) as clusters:
+async def exclusive_job(network: Any) -> AsyncIterator[ExclusiveJob]:
+    async with members(network, 3, Ledger()) as clusters:
         job = ExclusiveJob(clusters)
         for block in job.blocks.values():
             await block.__aenter__()
@@ -130,9 +133,10 @@ async def exclusive_job() -> AsyncIterator[ExclusiveJob]:
             await block.__aexit__(None, None, None)
 
 
-async def test_another_member_takes_exclusive_work_over_before_its_owner_has_left() -> None:
+@virtual
+async def test_another_member_takes_exclusive_work_over_before_its_owner_has_left(network: Any) -> None:
     """Otherwise nobody would do it while the members agree on the departure."""
-    async with exclusive_job() as job:
+    async with exclusive_job(network) as job:
         owner = await job.owner()
         await owner.leave()
         await until(lambda: job.began)
@@ -140,8 +144,11 @@ async def test_another_member_takes_exclusive_work_over_before_its_owner_has_lef
         assert owner.endpoint in view, "it was still there"
 
 
-async def test_a_member_whose_exclusive_block_ends_gives_the_work_to_another_and_can_begin_again() -> None:
-    async with exclusive_job() as job:
+@virtual
+async def test_a_member_whose_exclusive_block_ends_gives_the_work_to_another_and_can_begin_again(
+    network: Any,
+) -> None:
+    async with exclusive_job(network) as job:
         owner = await job.owner()
         await job.blocks[owner].__aexit__(None, None, None)
         assert await job.owner() is not owner
@@ -152,9 +159,10 @@ async def test_a_member_whose_exclusive_block_ends_gives_the_work_to_another_and
         assert job.metadata(owner) == {}
 
 
-async def test_a_member_that_does_no_exclusive_work_any_more_gets_none_later() -> None:
+@virtual
+async def test_a_member_that_does_no_exclusive_work_any_more_gets_none_later(network: Any) -> None:
     """It was alone when its block ended, so there was nobody to hand the work over to."""
-    async with Cluster(ANY, settings=Settings.local()) as alone:
+    async with Cluster(network.address(), settings=Settings.local()) as alone:
         async with rapid.shards(alone, ["a"], AsyncMock()):
             pass
         taken: set[str] = set()
@@ -171,8 +179,9 @@ async def test_a_member_that_does_no_exclusive_work_any_more_gets_none_later() -
             await until(lambda: taken == set(names))
 
 
-async def test_an_update_of_the_application_is_kept_while_a_block_ends_and_begins() -> None:
-    async with exclusive_job() as job:
+@virtual
+async def test_an_update_of_the_application_is_kept_while_a_block_ends_and_begins(network: Any) -> None:
+    async with exclusive_job(network) as job:
         owner = await job.owner()
         ends = job.blocks[owner].__aexit__(None, None, None)
         await asyncio.gather(owner.update(metadata={"role": "worker"}), ends)
@@ -183,8 +192,9 @@ async def test_an_update_of_the_application_is_kept_while_a_block_ends_and_begin
         await until(lambda: job.metadata(owner) == {"role": "reader"})
 
 
-async def test_a_member_is_leaving_while_it_hands_over_its_work() -> None:
-    async with exclusive_job() as job:
+@virtual
+async def test_a_member_is_leaving_while_it_hands_over_its_work(network: Any) -> None:
+    async with exclusive_job(network) as job:
         owner = await job.owner()
         leaving = asyncio.create_task(owner.leave())
         await until(lambda: job.metadata(owner) == {"rapid.exclusive": "no"})
@@ -192,8 +202,9 @@ async def test_a_member_is_leaving_while_it_hands_over_its_work() -> None:
         await leaving
 
 
-async def test_a_member_goes_on_with_its_work_when_another_of_its_exclusive_blocks_ends() -> None:
-    async with exclusive_job() as job:
+@virtual
+async def test_a_member_goes_on_with_its_work_when_another_of_its_exclusive_blocks_ends(network: Any) -> None:
+    async with exclusive_job(network) as job:
         owner = await job.owner()
         async with rapid.singleton(owner, AsyncMock(), name="another", exclusive=True):
             pass
@@ -204,11 +215,12 @@ async def test_a_member_goes_on_with_its_work_when_another_of_its_exclusive_bloc
         assert not job.began
 
 
-async def test_a_member_whose_exclusive_work_fails_does_not_wait_for_others() -> None:
+@virtual
+async def test_a_member_whose_exclusive_work_fails_does_not_wait_for_others(network: Any) -> None:
     async def fail(token: FencingToken) -> None:
         raise ValueError("the work is not possible")
 
-    async with members(3, Ledger()) as clusters:
+    async with members(network, 3, Ledger()) as clusters:
         leader = led_by(clusters)
         with pytest.raises(ValueError, match="not possible"):
             async with rapid.singleton(leader, fail, exclusive=True, retry=None):
@@ -216,9 +228,10 @@ async def test_a_member_whose_exclusive_work_fails_does_not_wait_for_others() ->
         assert all(member.metadata == {} for member in clusters[0].view.members)
 
 
-async def test_one_of_two_members_stops_the_singleton_when_the_other_is_silent() -> None:
+@virtual
+async def test_one_of_two_members_stops_the_singleton_when_the_other_is_silent(network: Any) -> None:
     ledger = Ledger()
-    async with members(2, ledger, quorum_timeout=0.2) as clusters:
+    async with members(network, 2, ledger, quorum_timeout=0.2) as clusters:
         leader = led_by(clusters)
         await until(lambda: ledger.running == {leader.endpoint})
         other = next(cluster for cluster in clusters if cluster is not leader)

@@ -1,6 +1,5 @@
 """An item goes only to a member that offers its block, and every member can name its owner."""
 
-import asyncio
 from collections import Counter
 from dataclasses import replace
 
@@ -15,7 +14,7 @@ from rapid.protocol.lease.offers import Offer
 from rapid.work import reporter
 
 from .fakes import CLUSTER, Stage
-from .service import SETTINGS, forever
+from .service import SETTINGS, forever, in_virtual_time
 
 MEMBERS = tuple(Member(Endpoint("host", port), NodeId(port.to_bytes(16, "big"))) for port in range(1, 10))
 
@@ -90,6 +89,7 @@ def test_an_invalid_argument_is_refused_by_name(field, make):
         make(Stage())
 
 
+@in_virtual_time
 async def test_each_block_goes_to_its_own_members_and_ends_alone(lab):
     a, b, agent = await lab.network.start(3, metadata={"role": "x"})
     names = [f"shard-{number}" for number in range(24)]
@@ -111,7 +111,7 @@ async def test_each_block_goes_to_its_own_members_and_ends_alone(lab):
     assert jobs.token == token
 
 
-@pytest.mark.verify
+@in_virtual_time
 async def test_members_with_other_leases_and_lists_work_and_are_warned_of_by_name(lab, monkeypatch):
     monkeypatch.setattr(reporter, "CHECK_INTERVAL", 0.05)
     await lab.network.add()
@@ -132,9 +132,8 @@ async def test_members_with_other_leases_and_lists_work_and_are_warned_of_by_nam
     await lab.until(lambda: b.lease.remaining > 2)
 
 
-@pytest.mark.verify
-async def test_a_block_that_does_not_fit_into_the_metadata_fails(lab):
+@in_virtual_time
+async def test_a_block_needs_no_room_in_the_metadata(lab):
     cluster = await lab.network.add(metadata={"large": "x" * 16370})
-    with pytest.raises(rapid.MetadataError, match="no room to announce shards 'orders'"):
-        async with rapid.shards(cluster, 4, forever, name="orders"):
-            await asyncio.Event().wait()
+    block = await lab.enter(rapid.shards(cluster, 4, forever, name="orders"))
+    await lab.until(lambda: len(block.running) == 4)

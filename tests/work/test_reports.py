@@ -16,7 +16,7 @@ from rapid.work.job import retry_pause
 from tests.runtime.library_loop import until
 
 from .fakes import CLUSTER, WINNER, Stage, change
-from .service import forever
+from .service import forever, in_virtual_time
 
 TYPO = """
 import asyncio, rapid
@@ -59,7 +59,7 @@ async def test_a_failing_placement_waits_longer_each_time(stage, monkeypatch):
     assert asked[:3] == [1, 2, 3]
 
 
-@pytest.mark.verify
+@in_virtual_time
 async def test_a_shard_that_keeps_failing_moves_alone(lab):
     async def broken(shard, token):
         if shard == bad:
