@@ -66,6 +66,7 @@ if TYPE_CHECKING:
     from rapid.runtime.lease import Lease
     from rapid.transport.tls import TLS
     from rapid.work.schedule import schedule
+    from rapid.work.schedule_status import ScheduleStatus
     from rapid.work.shards import shards
     from rapid.work.singleton import singleton
 else:
@@ -82,6 +83,8 @@ else:
             from rapid.messaging.block import messages as found
         elif name == "schedule":
             from rapid.work.schedule import schedule as found
+        elif name == "ScheduleStatus":
+            from rapid.work.schedule_status import ScheduleStatus as found
         elif name == "shards":
             from rapid.work.shards import shards as found
         elif name == "singleton":
@@ -143,6 +146,7 @@ __all__ = [
     "RejoinFailed",
     "Removal",
     "RingChange",
+    "ScheduleStatus",
     "Settings",
     "SettingsError",
     "StateError",

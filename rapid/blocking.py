@@ -30,7 +30,7 @@ from rapid.views.token import FencingToken
 from rapid.views.view import Change, View
 
 if TYPE_CHECKING:
-    from datetime import datetime, timedelta, tzinfo
+    from datetime import datetime, tzinfo
 
     from rapid.runtime.health_checks import HealthCheck
     from rapid.runtime.seeds import SeedProvider
@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from rapid.views.work_status import WorkStatus
     from rapid.work.on_thread import OnThread
     from rapid.work.placed_changes import Place
+    from rapid.work.schedule_status import ScheduleStatus
 
 __all__ = ["Changes", "Cluster", "messages", "schedule", "shards", "singleton"]
 
@@ -205,6 +206,18 @@ class Cluster:
     def survey_work(self, timeout: float = 2.0) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
         """As :meth:`rapid.Cluster.survey_work`."""
         return self._run(lambda: self._cluster.survey_work(timeout))
+
+    def schedules(self, timeout: Duration = 2.0) -> tuple[ScheduleStatus, ...]:
+        """As :meth:`rapid.Cluster.schedules`."""
+        return self._run(lambda: self._cluster.schedules(timeout))
+
+    def reset_schedule(self, name: str) -> None:
+        """As :meth:`rapid.Cluster.reset_schedule`."""
+        self._run(lambda: self._cluster.reset_schedule(name))
+
+    def delete_schedule(self, name: str) -> None:
+        """As :meth:`rapid.Cluster.delete_schedule`."""
+        self._run(lambda: self._cluster.delete_schedule(name))
 
     def wait_for(
         self,
@@ -576,7 +589,7 @@ class schedule(_Block):  # noqa: N801 - it reads like a function: with blocking.
 
     This is :class:`rapid.schedule` for threads, with the same arguments. ``job(tick, token)`` is called on a
     thread of its own. A job that takes long should accept a third argument, ``stop``: a ``threading.Event``
-    that is set when the job must return because its lease or ``handoff_timeout`` ends.
+    that is set when the job must return because its lease, ``timeout`` or ``handoff_timeout`` ends.
     """
 
     def __init__(
@@ -585,18 +598,20 @@ class schedule(_Block):  # noqa: N801 - it reads like a function: with blocking.
         job: Callable[[datetime, FencingToken], object]
         | Callable[[datetime, FencingToken, threading.Event], object],
         *,
-        every: float | timedelta | None = None,
+        every: Duration | None = None,
         cron: str | None = None,
         name: str | None = None,
         timezone: str | tzinfo = "UTC",
-        max_lateness: float = 60.0,
+        max_lateness: Duration = 60.0,
+        timeout: Duration | None = None,
         at_least_once: bool = False,
         role: str | None = None,
         where: Where | None = None,
-        handoff_timeout: float = 10.0,
+        handoff_timeout: Duration = 10.0,
     ) -> None:
         from rapid.work import schedule as scheduling
         from rapid.work.on_thread import OnThread, requires_arguments
+        from rapid.work.schedule_job import choose_name
 
         member = _member(cluster)
         self._schedule = scheduling.schedule(
@@ -604,9 +619,10 @@ class schedule(_Block):  # noqa: N801 - it reads like a function: with blocking.
             OnThread("job", job, "a function of a tick and a token", stops=requires_arguments(job, 3)),
             every=every,
             cron=cron,
-            name=scheduling.choose_name(name, job),
+            name=choose_name(name, job),
             timezone=timezone,
             max_lateness=max_lateness,
+            timeout=timeout,
             at_least_once=at_least_once,
             role=role,
             where=where,

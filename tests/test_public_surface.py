@@ -47,6 +47,7 @@ SURFACE = {
     "RejoinFailed",
     "Removal",
     "RingChange",
+    "ScheduleStatus",
     "Settings",
     "SettingsError",
     "StateError",

@@ -29,4 +29,4 @@ class WorkStatus:
     failing: int
     """The number of items whose function has just failed on this member."""
     hung: bool
-    """Whether the event loop of the block does not respond."""
+    """Whether the event loop of the block does not respond, or the job of a schedule does not end."""

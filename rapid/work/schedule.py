@@ -23,8 +23,7 @@ from rapid.runtime.environment import environment
 from rapid.views.token import FencingToken
 from rapid.work import schedule_peers as peers
 from rapid.work.cron_syntax import read_cron
-from rapid.work.schedule_job import Job, ScheduledJob
-from rapid.work.schedule_job import choose_name as choose_name
+from rapid.work.schedule_job import Job, ScheduledJob, choose_name
 from rapid.work.schedule_peers import CLOCK_TOLERANCE, Answer, CheckedClock, Entered
 from rapid.work.schedule_record import PREFIX, VERSION, Missed, Progress, adopt, find_era, find_missed, merge
 from rapid.work.singleton import singleton
@@ -132,7 +131,8 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         self._known: tuple[str, Progress] | None = None
         """The last record that this member has seen, and its cluster."""
         self._behind_since: int | None = None
-        self._declined = False
+        self._declined = self._defers = False
+        self._is_eligible = True
         self._compared: object = None
         self._reported: tuple[str, str] | None = None
 
@@ -182,7 +182,9 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             self._cluster._feed.problems[id(self), kind] = problem
 
     def _describe(self) -> Entered:
-        return Entered(self._job.name, self._ticks.rule, self._declined, self._job.running, self._job.hung)
+        job, is_candidate = self._job, self._is_eligible and not self._declined
+        owns = self._singleton.token is not None and not self._defers and not self._draining.is_set()
+        return Entered(job.name, self._ticks.rule, is_candidate, owns, job.running, job.hung)
 
     def _warn_of_older_members(self) -> bool:
         if (reason := values_refusal(self._cluster.view)) is not None:
@@ -221,7 +223,8 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             rule, job = self._ticks.rule, self._job.name
             await self._store(None, Progress(now, "", False, VERSION, rule, job, find_era(view), now))
             return 0.0
-        if stored.job not in ("", self._job.name) and await self._leave_name_to(stored.job):
+        self._defers = await self._defer_to_holder(stored)
+        if self._defers:
             return inf
         if self._must_start(stored, now):
             await self._run_tick(stored, token)
@@ -299,6 +302,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             now = await self._read_time()
             if now > hung_at and not self._job.hung:
                 self._job.report_hang()
+                self._singleton.show_hang(hung=True)
                 self._show_problem("hang", f"the job of the schedule {self._name!r} does not end")
             value, record = self._read()
             if self._job.hung and record is not None and record.claim == claimed.claim:
@@ -310,16 +314,25 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         try:
             await self._job.run(claimed.tick, claimed.claim, token, watch_job, LONGEST_SLEEP)
         finally:
+            self._singleton.show_hang(hung=False)
             self._show_problem("hang", None)
 
-    async def _leave_name_to(self, job: str) -> bool:
-        """Give the schedule away if a member still has the job of the record; return whether one has."""
-        answers = await self._ask(self._singleton.find_peers(eligible=True))
-        for endpoint, theirs in answers.items():
-            if theirs.job == job and not theirs.declined:
+    async def _defer_to_holder(self, record: Progress) -> bool:
+        """Return whether the name belongs to another member, and then have the views prefer the others.
+
+        That member has the job of the record, and either this one has another job, or it still runs the
+        record's rule, as when the two differ in ``role`` and each takes itself for the owner.
+        """
+        if not record.job or (record.job, record.rule) == (self._job.name, self._ticks.rule):
+            return False
+        is_other_job = record.job != self._job.name
+        for endpoint, theirs in (await self._ask(self._singleton.find_peers())).items():
+            runs_rule = theirs.owns and theirs.rule == record.rule
+            if theirs.job == record.job and (runs_rule or (is_other_job and theirs.is_candidate)):
                 self._report_difference(endpoint, theirs)
-                self._declined = True
-                self._singleton.decline()
+                if is_other_job:
+                    self._declined = True
+                    self._singleton.decline()
                 return True
         return False
 
@@ -329,7 +342,9 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         """Follow the record, also while another member owns the schedule."""
         client = self._cluster.lease_client
         while not client.closed:
-            with suppress(StateError, ValueError, TypeError):  # the owner meets these too, and reports them
+            # a damaged record, a limit or a failing `where`: the singleton meets these too, and reports them
+            with suppress(Exception):
+                self._is_eligible = self._singleton.is_eligible()
                 await self._carry_over()
                 _, record = self._read()
                 if record is not None:
@@ -418,17 +433,23 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
 class _Seat(singleton):
     """The singleton whose owner runs a schedule."""
 
-    def find_peers(self, *, eligible: bool = False) -> list[Endpoint]:
-        """Return the other members that have entered the block, or only those that may own it."""
+    def find_peers(self) -> list[Endpoint]:
+        """Return the other members that have entered the block."""
+        me = self._cluster.lease_client.member.endpoint
         members = self._cluster.view.offering("singleton", self._job.name).members
-        role, where = (self._role, self._where) if eligible else (None, None)
-        return [
-            member.endpoint
-            for member in members
-            if member.endpoint != self._cluster.lease_client.member.endpoint
-            and role in (None, member.metadata.get("role"))
-            and (where is None or where(member))
-        ]
+        return [member.endpoint for member in members if member.endpoint != me]
+
+    def is_eligible(self) -> bool:
+        """Return whether ``role`` and ``where`` allow this member to own the schedule."""
+        if self._role is None and self._where is None:
+            return True
+        me = self._cluster.view.member(self._cluster.lease_client.member.endpoint)
+        if me is None or self._role not in (None, me.metadata.get("role")):
+            return False
+        return self._where is None or bool(self._where(me))
+
+    def show_hang(self, *, hung: bool) -> None:
+        self._require_entered().state.job_hangs = hung
 
     def decline(self) -> None:
         """Have the views prefer the other members."""

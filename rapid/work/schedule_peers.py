@@ -35,8 +35,9 @@ class Entered(NamedTuple):
 
     job: str
     rule: str
-    declined: bool
-    """Whether the member has left the name to another job."""
+    is_candidate: bool
+    """Whether the member may own it: it is eligible, and has not left the name to another job."""
+    owns: bool
     running: int | None
     """The tick whose job runs."""
     hung: bool

@@ -72,6 +72,8 @@ class BlockState(Generic[Key]):
         self.stopped = False
         """Whether the block takes no more items."""
         self.hung = False
+        self.job_hangs = False
+        """Whether the job of a schedule does not end. The member stays ready."""
         """Whether the event loop does not respond."""
         self.margin = END_BEFORE * client.settings.lease
         """Seconds before the end of the lease at which functions are cancelled."""

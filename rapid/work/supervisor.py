@@ -181,7 +181,7 @@ class Supervisor(Generic[Key]):
             sample=tuple(str(term.item) for term in islice(running, SAMPLE)),
             unassigned=list(state.table.values()).count(None),
             failing=sum(term.failing_until > now for term in self._terms.copy().values()),
-            hung=state.hung,
+            hung=state.hung or state.job_hangs,
         )
 
     # the start of terms

@@ -152,6 +152,7 @@ async def test_a_hung_job_is_reported_and_its_missed_ticks_are_counted_once(netw
     assert owner.stats["ticks_missed"] >= 11
     assert "does not end" in owner.status.reason
     assert owner.status.is_ready
+    assert [block.hung for block in owner.work] == [True]
     [status] = await next(member for member in members if member is not owner).schedules()
     assert (status.hung, status.running_on) == (True, owner.endpoint)
     ends.set()
@@ -216,6 +217,23 @@ async def test_a_name_stays_with_its_job_while_any_member_has_that(network):
     assert not any(member.status.reason for member in others)
 
 
+@pytest.mark.parametrize("other", [Search, Billing])
+@virtual
+async def test_two_services_that_each_elect_their_own_owner_do_not_share_the_ticks(network, other):
+    first, second = Billing(), other()
+
+    async def app(service, every, cluster):
+        async with rapid.schedule(cluster, service.cleanup, every=every, role=cluster.me.metadata["role"]):
+            await forever()
+
+    await network.add(app=partial(app, first, 2), metadata={"role": "billing"})
+    await network.until(lambda: first.ticks)
+    member = await network.add(app=partial(app, second, 3), metadata={"role": "search"})
+    await asyncio.sleep(20)
+    assert (len(first.ticks) > 9, second.ticks) == (True, [])
+    assert "members differ" in member.status.reason
+
+
 def test_a_blocking_schedule_runs_a_plain_function():
     ticks, done = [], threading.Event()
 
@@ -231,6 +249,39 @@ def test_a_blocking_schedule_runs_a_plain_function():
         assert done.wait(30)
     assert ticks[1] - ticks[0] == timedelta(seconds=0.3)
     assert ticks[0].utcoffset() == timedelta(hours=9)
+
+
+def test_a_blocking_job_is_stopped_at_its_timeout_and_its_record_can_be_deleted():
+    stops = threading.Semaphore(0)
+
+    def job(tick, token, stop):
+        stop.wait()
+        stops.release()
+
+    with blocking.Cluster("127.0.0.1:0", settings=rapid.Settings.local()) as cluster:
+        with blocking.schedule(cluster, job, every="300ms", timeout="50ms"):
+            assert all(stops.acquire(timeout=30) for _ in range(2))
+        assert cluster.stats["ticks_timed_out"]
+        assert [status.rule for status in cluster.schedules()] == ["every 0.3 s"]
+        cluster.reset_schedule("job")
+        cluster.delete_schedule("job")
+        assert not cluster.schedules()
+
+
+@pytest.mark.verify
+@virtual
+async def test_a_thousand_schedules_start_tick_and_end_in_a_few_views(network):
+    member, *_ = await network.start(3)
+    all_runs = [Runs(network, every=10, name=f"report-for-tenant-{number}") for number in range(1000)]
+    first = member.view.version
+    async with AsyncExitStack() as stack:
+        for runs in all_runs:
+            await stack.enter_async_context(runs.create(member))
+        await network.until(lambda: all(runs.ticks for runs in all_runs), timeout=30)
+        assert member.view.version - first <= 8
+        first = member.view.version
+    assert member.view.version - first <= 5
+    assert not member.stats["ticks_missed"]
 
 
 @pytest.mark.failover
