@@ -86,9 +86,10 @@ class Service:
         self._handler = handler
         self._library = library
         self._dropped = dropped
+        self._now = library.loop.time
         self._application = Mailbox(asyncio.get_running_loop(), HANDLERS_PER_TURN)
         self._context = copy_context()
-        self._tasks: set[asyncio.Task[bytes]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
         self._waiting: deque[_Request] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._expected = 0.0
@@ -105,7 +106,7 @@ class Service:
         The request is refused when the handler cannot start within ``patience`` seconds. :meth:`sent` must
         follow each reply.
         """
-        request = _Request(sender, payload, self._library.loop.time() + patience, reply)
+        request = _Request(sender, payload, self._now() + patience, reply)
         if not self._application.post(self._arrive, request):
             reply(REFUSED, encode_reason(f"the event loop of service {self.name!r} is closed"))
 
@@ -121,7 +122,7 @@ class Service:
 
     def _start_waiting(self) -> None:
         """Start or refuse the waiting requests, in order, as far as there is room for their responses."""
-        waiting, now = self._waiting, self._library.loop.time()
+        waiting, now = self._waiting, self._now()
         while waiting:
             is_late, has_room = now >= waiting[0].deadline, self._has_room()
             if not (is_late or has_room or self.stopped):
@@ -135,10 +136,14 @@ class Service:
             elif self.stopped:
                 self._reply(reply, REFUSED, encode_reason(f"service {self.name!r} has stopped"))
             else:
-                loop = self._application.loop
-                task = loop.create_task(self._run(sender, payload), context=self._context.copy())
-                self._tasks.add(task)
-                task.add_done_callback(partial(self._finish, reply))
+                self._start(sender, payload, reply)
+
+    def _start(self, sender: Endpoint, payload: bytes, reply: Reply) -> None:
+        admitted: list[bytes] = []
+        running = self._run(sender, payload, admitted)
+        task = self._application.loop.create_task(running, context=self._context.copy())
+        self._tasks.add(task)
+        task.add_done_callback(partial(self._finish, reply, admitted))
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -152,20 +157,25 @@ class Service:
         self._produced += len(payload)
         self._library.post(reply, kind, payload)
 
-    async def _run(self, sender: Endpoint, payload: bytes) -> bytes:
+    async def _run(self, sender: Endpoint, payload: bytes, admitted: list[bytes]) -> None:
         response = await self._handler(sender, payload)
         if not isinstance(response, bytes):
             raise TypeError(f"expected bytes as the response, not {type(response).__name__}")
         if len(response) > PAYLOAD_LIMIT:
             raise ValueError(f"the response has {len(response)} bytes, and the limit is {PAYLOAD_LIMIT}")
-        return response
+        if self._admit_response(len(response)):  # at once, because many handlers may end in one turn
+            admitted.append(response)
 
-    def _finish(self, reply: Reply, task: asyncio.Task[bytes]) -> None:
+    def _finish(self, reply: Reply, admitted: list[bytes], task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
+        if admitted:
+            self._library.post(reply, RESPONSE, admitted.pop())
+            return
         if task.cancelled():
             kind, payload = FAILED, encode_reason("the handler was cancelled")
         elif (error := task.exception()) is None:
-            kind, payload = self._admit_response(task.result())
+            self._library.post(self._dropped)
+            kind, payload = FAILED, b"its response was dropped: too many bytes wait to be sent"
         elif isinstance(error, NotExecuted):
             kind, payload = (
                 OVERLOADED if isinstance(error, Overloaded) else REFUSED,
@@ -178,14 +188,14 @@ class Service:
             kind, payload = FAILED, encode_reason(f"the handler failed: {error!r}")
         self._reply(reply, kind, payload)
 
-    def _admit_response(self, response: bytes) -> tuple[int, bytes]:
-        """Return the reply for a response. Beyond the limit, where sizes were a surprise, it is dropped."""
-        size, limit = len(response), self.budget.size_limit
-        self._expected += (size - self._expected) * (RESPONSE_WEIGHT if self._expected else 1.0)
-        if size <= SMALL_PAYLOAD or self._produced - self._sent + size <= limit:
-            return RESPONSE, response
-        self._library.post(self._dropped)
-        return FAILED, encode_reason(f"its response was dropped: more than {limit} bytes wait to be sent")
+    def _admit_response(self, size: int) -> bool:
+        """Count a response, unless it exceeds the limit because the sizes were a surprise."""
+        # a bare status, such as that an item is not ready yet, says nothing of the responses to come
+        self._expected += (size - self._expected) * (RESPONSE_WEIGHT if self._expected > 1 else 1.0)
+        if size > SMALL_PAYLOAD and self._produced - self._sent + size > self.budget.size_limit:
+            return False
+        self._produced += size
+        return True
 
 
 def encode_reason(reason: str) -> bytes:

@@ -426,7 +426,7 @@ async def test_a_request_that_waited_half_its_timeout_is_refused(
     asyncio.run_coroutine_threadsafe(
         until(lambda: b.calls._server.services[b"echo"]._application._queue), group.loop
     ).result()
-    monkeypatch.setattr(call_service, "monotonic", lambda: time.monotonic() + 21)
+    monkeypatch.setattr(b.calls._server.services[b"echo"], "_now", lambda: time.monotonic() + 21)
     with pytest.raises(Overloaded, match="waited"):
         await call
     assert not b.handled

@@ -173,7 +173,7 @@ async def test_a_member_that_does_no_exclusive_work_any_more_gets_none_later(net
 
         names = [f"shard-{number}" for number in range(8)]
         async with (
-            Cluster(ANY, seeds=[alone.endpoint], settings=Settings.local()) as worker,
+            Cluster(network.address(), seeds=[alone.endpoint], settings=Settings.local()) as worker,
             rapid.shards(worker, names, take),
         ):
             await until(lambda: taken == set(names))
