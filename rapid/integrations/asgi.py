@@ -6,6 +6,7 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from math import inf
 from typing import Any, TypedDict, Unpack
 from urllib.parse import quote, unquote
 
@@ -37,6 +38,7 @@ from rapid.integrations.asgi_tunnels import Tunnels
 from rapid.log import log
 from rapid.messaging.exchange import is_absent
 from rapid.runtime.environment import environment
+from rapid.work.shards import shards
 
 __all__ = ["ShardMiddleware"]
 
@@ -61,6 +63,14 @@ class _ShardOptions(TypedDict, total=False):
     move_after: int | None
     hung_after: Duration
     move_when_hung: bool
+    successor_timeout: Duration | None
+    cancel_tasks: bool
+
+
+class _Shards(shards[Any]):
+    """Keeps saved state through a reload, in which a server stops its workers before it has new ones."""
+
+    _successor_grace = inf
 
 
 class ShardMiddleware:
@@ -200,9 +210,7 @@ class ShardMiddleware:
         )
         self._service = f"asgi:open:{name}"
         stack.callback(cluster.lease_client.member.calls.serve(self._service, owner.accept))
-        block = owner.block = rapid.shards(
-            cluster, self._shards, owner.hold, handle=owner.handle, **self._options
-        )
+        block = owner.block = _Shards(cluster, self._shards, owner.hold, handle=owner.handle, **self._options)
         self._block = self._lifespan["state"]["shards"] = await stack.enter_async_context(block)
 
     def _find_routes(self) -> Any:
@@ -319,12 +327,13 @@ class ShardMiddleware:
             url = url.replace("http", "ws", 1)
         # without the root path, which no proxy removes on the way to that server
         wanted, raw = route_path(scope), (scope.get("raw_path") or b"").decode("latin-1")
-        tail = "/" + raw.split("/", scope["path"].count("/") - wanted.count("/") + 1)[-1]
+        tail = "/" + raw.split("/", len(scope["path"].removesuffix(wanted).split("/")))[-1]
         path = next((one for one in (tail, raw) if unquote(one) == wanted), quote(wanted))
         query: bytes = scope.get("query_string", b"")
         return (url + path).encode("latin-1") + (b"?" + query if query else b"")
 
     def _warn(self, owner: rapid.Member, reason: str) -> None:
+        self._cluster._count("connections_not_forwarded")
         if not self._has_warned:
             self._has_warned = True
             log.warning(

@@ -23,6 +23,7 @@ from rapid.integrations.asgi_messages import (
 )
 from rapid.integrations.asgi_streams import DONE, FAILED, MOVED, Remote
 from rapid.integrations.asgi_tunnels import Tunnel, Tunnels
+from rapid.work.guard import create_guarded_task
 
 CLUSTER = "rapid_cluster"
 """The key of the member in the lifespan's state."""
@@ -160,8 +161,7 @@ class Owner:
         async def serve() -> None:
             await self._app(scope, receive, send)
 
-        # a task in the context of its shard is bound by the shard's lease
-        task = term.context.copy().run(asyncio.create_task, serve())
+        task = term.context.copy().run(create_guarded_task, serve())
         term.connections[task] = None
         task.add_done_callback(term.connections.pop)
         try:
