@@ -49,6 +49,7 @@ EXTRAS_cli := [cli]
 EXTRAS_dev := [all]
 EXTRAS_failover := [agent,cron]
 EXTRAS_fuzz := [all]
+EXTRAS_web := [all]
 EXTRAS_mutants := [all]
 EXTRAS_paper := [analysis,bench,declarative]
 
@@ -87,6 +88,7 @@ help:
 	@echo "make coverage     the branches of the protocol core that its own tests take"
 	@echo "make verify       the long checks; BUDGET=3600 seconds of them"
 	@echo "make failover     schedules and rapid run through kills and stops; installs Celery and Redis"
+	@echo "make web          chats behind nginx with real clients, killed workers, and the tests of channels_redis"
 	@echo "make network      processes on broken networks; needs root on Linux, iproute2 and nftables"
 	@echo "make many-hosts   benchmarks on six hosts in namespaces, over SSH; needs root on Debian or Ubuntu"
 	@echo "make kubernetes   the manifest under a real control plane; needs root on Linux, and micromamba or conda"
@@ -186,6 +188,14 @@ failover: $(VENV)/.installed-failover
 	@command -v redis-server >/dev/null || \
 		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends redis-server; }
 	$(BIN)/python -m pytest -m failover $(PYTEST_FLAGS) tests/command tests/work/test_schedule.py
+
+# CHANNELS_REDIS=... is a clone of its repository, in place of a download
+.PHONY: web
+web: $(VENV)/.installed-web
+	@for need in nginx:nginx-light chromium:chromium; do command -v $${need%:*} >/dev/null || \
+		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends $${need#*:}; }; done
+	$(BIN)/python -m pytest -m web --timeout 600 $(PYTEST_FLAGS) tests/web
+	$(BIN)/python -m tests.web.channels_redis $(CHANNELS_REDIS)
 
 .PHONY: postgres
 postgres: $(VENV)/.installed-dev

@@ -42,6 +42,7 @@ nav:
   - concepts.md
   - limits.md
   - Build:
+      - workers.md
       - discovery.md
       - leaders-and-shards.md
       - run-once.md

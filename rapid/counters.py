@@ -104,6 +104,11 @@ COUNTERS: Final[dict[str, str]] = {
     "handoffs": "Items that this member passed directly to their next owner.",
     "handoffs_failed": "Planned hand-offs in which the state did not reach the next owner.",
     "calls_failed": "Calls whose handler raised an exception on this member.",
+    "message_gaps": "Times that a block of messages on this member was told that it may have missed some.",
+    "messages_dropped": "Published messages that this member gave up sending, counted for each listener.",
+    "messages_failed": "Published messages whose handler raised here, and calls of missed that raised.",
+    "channel_messages_dropped": "Messages that a channel of the channel layer lost: it was full, or unread.",
+    "connections_not_forwarded": "WebSockets and streams that their owner could not take, and that got 503.",
     # the agent
     "admin_connections_refused": "Connections that the admin endpoint refused because it had too many.",
     "admin_connections_dropped": "Connections that the admin endpoint closed because the client was slow.",

@@ -338,6 +338,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     async def _report_gap(self, sender: Member, reason: str) -> None:
         if self._handle is None:
             return
+        self._client.member.count("message_gaps")
         if self._may_warn("message_gaps"):
             log.warning(
                 "messages may have been missed", block=repr(self), peer=str(sender.endpoint), reason=reason
@@ -357,12 +358,14 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             self._report_failure("messages_failed", error)
 
     def _report_drop(self, listener: Member, count: int) -> None:
+        self._client.member.count("messages_dropped", count)
         if self._may_warn("messages_dropped"):
             log.warning(
                 "a listener has not taken messages in time", block=repr(self), peer=str(listener.endpoint)
             )
 
     def _report_failure(self, counter: str, error: BaseException) -> None:
+        self._client.member.count(counter)
         if self._may_warn(f"{counter} {type(error).__name__}"):
             log.report(logging.ERROR, "a handler of messages failed", block=repr(self), exc_info=error)
 

@@ -13,6 +13,7 @@ from .clusters import ROOT
 
 PACKAGE = ROOT / "rapid"
 EXTRAS = ("fastapi", "starlette", "pydantic", "prometheus_client", "opentelemetry", "ortools", "sqlglot")
+EXTRAS += ("channels", "django", "msgpack", "socketio")
 NEEDS = {
     "fastapi": {"fastapi", "starlette", "pydantic"},
     "prometheus": {"prometheus_client"},
@@ -23,6 +24,10 @@ NEEDS = {
     "asgi_owner": set[str](),
     "asgi_streams": set[str](),
     "asgi_tunnels": set[str](),
+    "channel_queues": set[str](),
+    "channels": {"channels", "django", "msgpack"},
+    "socketio": {"socketio"},
+    "topic": set[str](),
     "grpc_channel": set[str](),
     "health": set[str](),
     "metrics": set[str](),

@@ -79,6 +79,8 @@ async def test_an_overflow_at_the_sender_is_announced_before_the_next_message(ne
             a.peers.publish(payload)
         await network.until(lambda: b.events[-1:] == numbers(1, 99, 1000))
         assert b.events == a.events == [MISSED, *numbers(8, 92, 1000)]
+        await network.until(lambda: a.cluster.stats["messages_dropped"] == 92)
+        assert b.cluster.stats["message_gaps"] == 1
 
 
 @virtual
@@ -166,7 +168,7 @@ async def test_a_failing_handler_is_counted_and_gets_the_next_message(network):
     async with listening(await network.start(1)) as (a,):
         a.peers.publish(b"raise")
         a.peers.publish(bytearray(b"next"))
-        await network.until(lambda: a.events == [b"next"])
+        await network.until(lambda: a.events == [b"next"] and a.cluster.stats["messages_failed"] == 1)
 
 
 @virtual

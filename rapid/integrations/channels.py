@@ -1,0 +1,241 @@
+"""A channel layer for Django Channels that needs no broker. Needs the extra ``channels``."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import os
+import threading
+from collections.abc import Coroutine
+from contextvars import Context
+from math import inf
+from multiprocessing.util import Finalize
+from typing import Any, TypeVar
+
+import rapid
+from rapid.arguments import require_number, require_whole
+from rapid.errors import MissingExtraError, SettingsError
+from rapid.integrations.asgi_messages import Receive, Scope, Send
+from rapid.integrations.channel_queues import GAP, Queues
+from rapid.integrations.topic import GivenCluster, Topic
+from rapid.log import log
+from rapid.runtime.clock import clock
+from rapid.runtime.environment import environment
+
+try:
+    import msgpack
+    from channels.exceptions import ChannelFull
+    from channels.layers import BaseChannelLayer
+    from django.utils.module_loading import import_string
+except ModuleNotFoundError as missing:
+    raise MissingExtraError(__name__, "channels", missing.name) from missing
+
+__all__ = ["MISSED", "RapidChannelLayer"]
+
+MISSED = "rapid.missed"
+"""A channel in this group gets ``{"type": "rapid.missed"}`` wherever it may have missed messages."""
+_WARNING_INTERVAL = 10.0
+_EXIT_TIMEOUT = 10.0
+
+Result = TypeVar("Result")
+
+
+class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]
+    """Connects the consumers of several workers, in place of channels_redis::
+
+        CHANNEL_LAYERS = {
+            "default": {
+                "BACKEND": "rapid.integrations.channels.RapidChannelLayer",
+                "CONFIG": {"directory": "/run/chat"},
+            }
+        }
+
+    A channel and its groups live in the process that has created it, and end with that. Messages have the
+    promises of :class:`rapid.messages`. A process joins at its first use of the layer, on a thread of its
+    own, so any event loop and ``async_to_sync`` may use it.
+
+    Named channels, which ``runworker`` reads, would have to store messages: they raise
+    ``NotImplementedError``. ``ChannelFull`` is raised only for a channel of the sending process.
+
+    Args:
+        directory: Where the workers of this host find each other; see :func:`rapid.discovery.directory`.
+        cluster: In place of that, the application's member, a function that returns one, or the dotted path
+            of either. A member that has not started is started, and leaves with the layer.
+        prefix: Layers with the same prefix share their groups.
+        expiry: Seconds after which an unread message is dropped.
+        group_expiry: Seconds after which a channel that nobody reads leaves its groups.
+        capacity: The most unread messages of a channel.
+        channel_capacity: Other capacities, by glob patterns of channel names.
+        options: Arguments of :class:`rapid.Cluster`, such as ``cluster_name``, or ``seeds`` and ``listen``
+            for several hosts.
+
+    Raises:
+        SettingsError: An argument is not valid.
+    """
+
+    extensions = ("groups", "flush")
+
+    def __init__(
+        self,
+        directory: str | os.PathLike[str] | None = None,
+        *,
+        cluster: GivenCluster | str | None = None,
+        prefix: str = "asgi",
+        expiry: float = 60,
+        group_expiry: float = 86400,
+        capacity: int = 10_000,
+        channel_capacity: dict[Any, int] | None = None,
+        **options: Any,
+    ) -> None:
+        require_whole("capacity", capacity, 1)
+        for name, seconds in (("expiry", expiry), ("group_expiry", group_expiry)):
+            require_number(name, seconds)
+            if seconds <= 0:
+                raise SettingsError(name, f"{seconds} s; take more than 0")
+        super().__init__(expiry=expiry, capacity=capacity)
+        self.channel_capacity = self.compile_capacities(channel_capacity or {})
+        self.group_expiry = group_expiry
+        given = import_string(cluster) if isinstance(cluster, str) else cluster
+        self._topic = Topic(f"channels:{prefix}", self._take, self._report_gap, directory, given, options)
+        self._queues = Queues(self.get_capacity, expiry, group_expiry, MISSED, self._warn)
+        self._home = ""
+        """What the channels of this process have in their names. It is drawn after any fork."""
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._pid = 0
+        self._lock = threading.Lock()
+        self._warned = -inf
+
+    async def new_channel(self, prefix: str = "specific") -> str:
+        """Return the name of a new channel of this process."""
+        await self._open()
+        return f"{prefix}.{self._home}!{environment().random.getrandbits(64):016x}"
+
+    async def send(self, channel: str, message: dict[str, Any]) -> None:
+        """Send a message to a channel of any process."""
+        self._require_specific(channel)
+        if not await self._route("send", channel, _pack(message)):
+            raise ChannelFull(channel)
+
+    async def receive(self, channel: str) -> Any:
+        """Wait for the next message of a channel of this process."""
+        self._require_specific(channel)
+        if not self._is_here(channel):
+            raise NotImplementedError(
+                f"{channel!r} belongs to another process, and only that can receive on it"
+            )
+        message = await self._queues.get(channel)
+        return {"type": MISSED} if message == GAP else msgpack.unpackb(message, strict_map_key=False)
+
+    async def group_add(self, group: str, channel: str) -> None:
+        """Add a channel of any process to a group."""
+        self.require_valid_group_name(group)
+        self._require_specific(channel)
+        await self._route("add", channel, group)
+
+    async def group_discard(self, group: str, channel: str) -> None:
+        """Remove a channel from a group, if it is there."""
+        self.require_valid_group_name(group)
+        self._require_specific(channel)
+        await self._route("discard", channel, group)
+
+    async def group_send(self, group: str, message: dict[str, Any]) -> None:
+        """Send a message to all channels of a group."""
+        self.require_valid_group_name(group)
+        packed = _pack(message)
+        (await self._open()).publish(msgpack.packb(("group", group, packed)))
+        self._queues.put_group(group, packed)
+
+    async def flush(self) -> None:
+        """Drop the messages and the groups of this process."""
+        self._queues.clear()
+
+    async def close(self) -> None:
+        """Send the remaining messages, and leave. The end of the program does that too. Idempotent."""
+        if self._pid == os.getpid():
+            await self._on_thread(self._topic.close())
+
+    async def lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Join when the server starts and leave when it stops: route ``"lifespan"`` to this.
+
+        Otherwise a server that ends by a signal looks like a crash to the other workers.
+        """
+        for stage, step in (("startup", self._open), ("shutdown", self.close)):
+            await receive()
+            try:
+                await step()
+            except rapid.RapidError as error:
+                await send({"type": f"lifespan.{stage}.failed", "message": str(error)})
+                return
+            await send({"type": f"lifespan.{stage}.complete"})
+
+    def _require_specific(self, channel: str) -> None:
+        self.require_valid_channel_name(channel)
+        if "!" not in channel:
+            raise NotImplementedError(
+                f"{channel!r} is a named channel, which is a queue, and this layer stores nothing: use a "
+                "group, rapid.singleton or a task queue in place of runworker"
+            )
+
+    def _is_here(self, channel: str) -> bool:
+        return bool(self._home) and channel.partition("!")[0].endswith(f".{self._home}")
+
+    async def _route(self, action: str, channel: str, argument: Any) -> bool:
+        """Apply an action where its channel lives. Return False when it is here, and full."""
+        peers = await self._open()
+        if self._is_here(channel):
+            return self._apply(action, channel, argument)
+        # published, and no call, so that it keeps its place among this sender's messages to groups
+        peers.publish(msgpack.packb((action, channel, argument)))
+        return True
+
+    def _take(self, sender: rapid.Member, payload: bytes) -> None:
+        action, name, argument = msgpack.unpackb(payload)
+        if action == "group":
+            self._queues.put_group(name, argument)
+        elif self._is_here(name):
+            self._apply(action, name, argument)
+
+    def _apply(self, action: str, channel: str, argument: Any) -> bool:
+        if action == "send":
+            return self._queues.put(channel, argument)
+        (self._queues.add if action == "add" else self._queues.discard)(argument, channel)
+        return True
+
+    def _report_gap(self) -> None:
+        self._queues.put_group(MISSED, GAP)
+
+    def _warn(self, reason: str) -> None:
+        self._topic.count("channel_messages_dropped")
+        if (now := clock()) > self._warned + _WARNING_INTERVAL:
+            self._warned = now
+            log.warning("a channel has lost a message", reason=reason)
+
+    async def _open(self) -> rapid.messages:
+        return self._topic.peers or await self._on_thread(self._topic.open())
+
+    async def _on_thread(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
+        with self._lock:
+            if self._loop is None or self._pid != os.getpid():
+                self._loop, self._pid = asyncio.new_event_loop(), os.getpid()
+                self._home = f"{environment().random.getrandbits(64):016x}"
+                threading.Thread(target=self._loop.run_forever, name="rapid channels", daemon=True).start()
+        # in an empty context: the block must not inherit the caller's lease, or asgiref's state
+        future = Context().run(asyncio.run_coroutine_threadsafe, coroutine, self._loop)
+        result = await asyncio.wrap_future(future)
+        # after the member's own hooks, so that these run before them
+        atexit.unregister(self._exit)
+        if self._topic.peers is not None:
+            atexit.register(self._exit)
+            Finalize(None, self._exit, exitpriority=0)  # a child of multiprocessing skips atexit
+        return result
+
+    def _exit(self) -> None:
+        if self._loop is not None and self._pid == os.getpid():
+            asyncio.run_coroutine_threadsafe(self._topic.close(), self._loop).result(_EXIT_TIMEOUT)
+
+
+def _pack(message: dict[str, Any]) -> bytes:
+    if not isinstance(message, dict):
+        raise TypeError(f"a message must be a dict, not {type(message).__name__}")
+    packed: bytes = msgpack.packb(message)
+    return packed

@@ -1,0 +1,109 @@
+"""A client manager for python-socketio that needs no message queue. Needs the extra ``socketio``."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+import rapid
+from rapid.arguments import require_callable
+from rapid.errors import MissingExtraError, SettingsError
+from rapid.integrations.topic import GivenCluster, Topic
+
+try:
+    from socketio.async_pubsub_manager import AsyncPubSubManager
+except ModuleNotFoundError as missing:
+    raise MissingExtraError(__name__, "socketio", missing.name) from missing
+
+__all__ = ["RapidManager"]
+
+_HANDED_OVER = 64
+"""Messages that wait for the server. The others wait in the block, whose queue reports an overflow."""
+
+
+class RapidManager(AsyncPubSubManager):  # type: ignore[misc]
+    """Connects the servers of several workers: ``AsyncServer(client_manager=RapidManager("/run/chat"))``.
+
+    It replaces ``AsyncRedisManager``, with the promises of :class:`rapid.messages`. A worker joins at its
+    first connection or ``emit``. Call :meth:`close` at the shutdown, as in ``ASGIApp(sio,
+    on_shutdown=manager.close)``; otherwise the others see a crash.
+
+    Args:
+        directory: Where the workers of this host find each other; see :func:`rapid.discovery.directory`.
+        cluster: In place of that, the application's member, or a function that returns one. A member that
+            has not started is started, and leaves with the manager.
+        channel: Servers with the same channel share their rooms.
+        write_only: Whether this process only emits, as a script does.
+        missed: A function without arguments, async or plain, that is called when the clients of this server
+            may have missed events.
+        logger: As for the other managers.
+        json: As for the other managers.
+        options: Arguments of :class:`rapid.Cluster`, such as ``cluster_name``, or ``seeds`` and ``listen``
+            for several hosts.
+
+    Raises:
+        SettingsError: An argument is not valid, or the server is no ``AsyncServer``.
+    """
+
+    name = "rapid"
+
+    def __init__(
+        self,
+        directory: str | os.PathLike[str] | None = None,
+        *,
+        cluster: GivenCluster | None = None,
+        channel: str = "socketio",
+        write_only: bool = False,
+        missed: Callable[[], object] | None = None,
+        logger: Any = None,
+        json: Any = None,
+        **options: Any,
+    ) -> None:
+        super().__init__(channel=channel, write_only=write_only, logger=logger, json=json)
+        if missed is not None:
+            require_callable("missed", missed, "a function without arguments")
+        self._missed = missed
+        self._inbox: asyncio.Queue[bytes | None] | None = None
+        """Payloads, and None for a gap. It exists from the first client on."""
+        handle = None if write_only else self._take
+        self._topic = Topic(f"socketio:{channel}", handle, self._take, directory, cluster, options)
+
+    async def start(self) -> None:
+        """Join now, so that the first client need not wait for it. Idempotent."""
+        await self._topic.open()
+
+    async def close(self) -> None:
+        """Send the remaining events, and leave. Idempotent."""
+        await self._topic.close()
+
+    def set_server(self, server: Any) -> None:
+        """Called by the server. Refuses one that runs on threads."""
+        if not server.is_asyncio_based():
+            raise SettingsError(
+                "client_manager", "RapidManager runs on the server's event loop; use socketio.AsyncServer"
+            )
+        super().set_server(server)
+
+    async def pre_connect(self, eio_sid: str, namespace: str) -> Any:
+        """Called by the server. A client is accepted once the events of the other servers arrive here."""
+        await self._topic.open()
+        return await super().pre_connect(eio_sid, namespace)
+
+    async def _publish(self, data: object) -> None:
+        payload = self.json.dumps(data).encode()
+        (await self._topic.open()).publish(payload)
+
+    async def _take(self, sender: rapid.Member | None = None, payload: bytes | None = None) -> None:
+        if self._inbox is not None:
+            await self._inbox.put(payload)
+
+    async def _listen(self) -> AsyncIterator[str]:
+        inbox = self._inbox = self._inbox or asyncio.Queue(_HANDED_OVER)
+        while True:
+            if (payload := await inbox.get()) is not None:
+                yield payload.decode()
+            elif self._missed is not None and inspect.isawaitable(result := self._missed()):
+                await result
