@@ -17,7 +17,7 @@ from typing import Any, NoReturn, TypeVar
 
 from rapid.arguments import require_callable, require_number, require_whole
 from rapid.cluster import Cluster
-from rapid.durations import Duration
+from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
 from rapid.runtime.environment import current, environment
@@ -61,11 +61,11 @@ class VirtualNetwork(Network):
         seed: int = 0,
         wall_clock: datetime = START,
         eager: bool = False,
-        time_limit: float = 3600.0,
+        time_limit: Duration = 3600.0,
     ) -> None:
         super().__init__(Settings.lan() if settings is None else settings)
         require_whole("seed", seed, 0)
-        _require_positive("time_limit", time_limit)
+        _require_positive("time_limit", time_limit := require_seconds("time_limit", time_limit))
         if not isinstance(wall_clock, datetime) or wall_clock.utcoffset() is None:
             raise SettingsError("wall_clock", f"expected a datetime with a time zone, not {wall_clock!r}")
         if eager and sys.version_info < (3, 12):
@@ -227,9 +227,9 @@ class VirtualNetwork(Network):
                 host.is_off = False
         self._wires.changed()
 
-    def block(self, member: Located, seconds: float) -> None:
+    def block(self, member: Located, seconds: Duration) -> None:
         """Block the application's event loop, as ``time.sleep()`` would. The library's thread goes on."""
-        _require_positive("seconds", seconds)
+        _require_positive("seconds", seconds := require_seconds("seconds", seconds))
         (host,) = self._announce(f"block for {seconds:g} s the event loop of", [member])
         host.process.block(seconds)
 
@@ -267,7 +267,7 @@ class VirtualNetwork(Network):
         source: Hosts = None,
         target: Hosts = None,
         *,
-        latency: float | tuple[float, float] | None = None,
+        latency: Duration | tuple[Duration, Duration] | None = None,
         bandwidth: float | None = None,
     ) -> None:
         """Set the latency or the bandwidth of one direction; without hosts, of all links, also later ones.
@@ -278,12 +278,7 @@ class VirtualNetwork(Network):
             latency: Seconds for one way, or the least and the most. At first 0.2 to 1 ms.
             bandwidth: Bytes per second for each pair of hosts, shared by its connections. At first ``inf``.
         """
-        bounds = latency if latency is None or isinstance(latency, tuple) else (latency, latency)
-        if bounds is not None:
-            for bound in bounds:
-                require_number("latency", bound)
-            if len(bounds) != 2 or not 0 <= bounds[0] <= bounds[1] < inf:
-                raise SettingsError("latency", f"expected seconds from 0, or (least, most), not {latency!r}")
+        bounds = None if latency is None else _read_latency(latency)
         if bandwidth is not None:
             _require_positive("bandwidth", bandwidth)
         sources, targets = self._hosts(source), self._hosts(target)
@@ -314,10 +309,9 @@ class VirtualNetwork(Network):
         (host,) = self._announce(f"set to {rate:g} the clock rate of", [member])
         host.machine.set_rate(rate)
 
-    def jump(self, member: Located, seconds: float | timedelta) -> None:
+    def jump(self, member: Located, seconds: Duration) -> None:
         """Set the wall clock of a host ahead, or back with a negative number. Timers are not affected."""
-        seconds = seconds.total_seconds() if isinstance(seconds, timedelta) else seconds
-        require_number("seconds", seconds)
+        seconds = require_seconds("seconds", seconds)
         if abs(seconds) == inf:
             raise SettingsError("seconds", "expected a finite number")
         (host,) = self._announce(f"move by {seconds:+g} s the wall clock of", [member])
@@ -401,6 +395,14 @@ async def _call(app: App, cluster: Cluster) -> None:
 
 def _listed(hosts: Iterable[Host]) -> str:
     return ",".join(host.machine.name for host in hosts)
+
+
+def _read_latency(latency: Duration | tuple[Duration, Duration]) -> tuple[float, float]:
+    given = latency if isinstance(latency, tuple | list) else (latency, latency)
+    bounds = [require_seconds("latency", bound) for bound in given]
+    if len(bounds) != 2 or not 0 <= bounds[0] <= bounds[1] < inf:
+        raise SettingsError("latency", f"expected seconds from 0, or (least, most), not {latency!r}")
+    return bounds[0], bounds[1]
 
 
 def _require_positive(name: str, value: float) -> None:

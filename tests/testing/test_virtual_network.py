@@ -145,7 +145,7 @@ async def test_a_blocked_event_loop_does_not_stop_the_member(network) -> None:
     a, _, c = await network.start(3)
     began, view, times = network.now, a.view, []
     network.spawn(c, tick(network, times))
-    network.block(c, 30)
+    network.block(c, "30s")
     await network.until(lambda: times)
     assert times[0] - began == pytest.approx(30.1, abs=0.01)
     assert a.view == view
@@ -187,7 +187,7 @@ async def test_a_one_way_cut_lets_the_other_direction_through(network) -> None:
 @pytest.mark.parametrize(
     ("link", "size", "least", "most"),
     [
-        ({"latency": 0.05}, 1, 0.0999, 0.101),
+        ({"latency": "50ms"}, 1, 0.0999, 0.101),
         ({"bandwidth": 1e6}, 3_000_000, 3.0, 3.1),
         # a window of 2 MiB for each round trip
         ({"latency": 0.05}, 8 << 20, 0.4, 0.6),
@@ -356,7 +356,7 @@ def test_mistakes_are_named() -> None:
             (lambda: network.link(latency=(2, 1)), "latency"),
             (lambda: network.link(bandwidth=0), "bandwidth"),
             (lambda: network.drift(a, 0), "rate"),
-            (lambda: network.jump(a, "1h"), "seconds"),
+            (lambda: network.jump(a, "soon"), "seconds"),
             (lambda: network.suspend(), "none given"),
             (lambda: network.spawn(a, main), "expected a coroutine"),
         ]:
