@@ -15,7 +15,6 @@ from rapid.protocol.lease.own_lease import OwnLease
 from rapid.protocol.lease.ownership import Ownership
 from rapid.protocol.membership import Membership
 from rapid.protocol.messages import Lease
-from rapid.simulation.random_worlds.handoffs import HandingApplication
 
 
 def voters_grant_after_voting(plant: pytest.MonkeyPatch) -> None:
@@ -116,11 +115,6 @@ def former_members_are_forgotten(plant: pytest.MonkeyPatch) -> None:
     plant.setattr(OwnLease, "begin", begin)
 
 
-def hand_off_time_is_ignored(plant: pytest.MonkeyPatch) -> None:
-    """Extend: a new owner waits for one lease only."""
-    plant.setattr(ownership, "at_least_there", lambda seconds: 0.0)
-
-
 def extension_outlasts_its_announcement(plant: pytest.MonkeyPatch) -> None:
     """Extend: every later view counts as announcing the hand-off time."""
     real = Ownership.follow
@@ -142,17 +136,40 @@ def late_hand_off_skips_an_owner(plant: pytest.MonkeyPatch) -> None:
     plant.setattr(Ownership, "may_hand_off", lambda *_: True)
 
 
-def hands_off_while_it_works(plant: pytest.MonkeyPatch) -> None:
-    """Hand-off: the item is passed on before its work has ended."""
-    plant.setattr(HandingApplication, "_stop_work", lambda *_: None)
+def earlier_blocks_are_forgotten(plant: pytest.MonkeyPatch) -> None:
+    """Hand-off: state is taken though an earlier block of this member may have worked since."""
+    real = Ownership.__init__
+    plant.setattr(Ownership, "__init__", lambda own, duration, *_: real(own, duration))
+
+
+def an_answer_of_any_version_counts(plant: pytest.MonkeyPatch) -> None:
+    """Begin: a former owner's answer frees items whatever version it has followed."""
+    real = Ownership.holds_only
+
+    def holds_only(own: Ownership[Any], holder: Any, cluster_id: Any, version: int, items: Any) -> None:
+        real(own, holder, cluster_id, own._version, items)
+
+    plant.setattr(Ownership, "holds_only", holds_only)
+
+
+def former_losers_are_forgotten(plant: pytest.MonkeyPatch) -> None:
+    """Begin: only the members that the newest view takes items from are awaited."""
+    real = Ownership._note_losers
+
+    def note_losers(own: Ownership[Any], *view: Any) -> None:
+        own._losers = {}
+        real(own, *view)
+
+    plant.setattr(Ownership, "_note_losers", note_losers)
 
 
 LEASE_MUTANTS = (
-    hand_off_time_is_ignored,
     extension_outlasts_its_announcement,
     any_claim_accepts_a_hand_off,
     late_hand_off_skips_an_owner,
-    hands_off_while_it_works,
+    earlier_blocks_are_forgotten,
+    an_answer_of_any_version_counts,
+    former_losers_are_forgotten,
     voters_grant_after_voting,
     one_grant_is_enough,
     lease_counts_from_the_answer,

@@ -6,7 +6,6 @@ from collections.abc import Callable
 
 import pytest
 
-from rapid.simulation.random_worlds.handoffs import HandingWork
 from rapid.simulation.random_worlds.owning import Owning
 from tests.protocol.lease import test_leasing as leases
 from tests.protocol.lease import test_ownership as rules
@@ -34,10 +33,17 @@ DIRECTED: list[tuple[Mutant, Callable[[], None]]] = [
     ),
     (mutants.any_claim_accepts_a_hand_off, rules.test_a_hand_off_frees_only_the_claim_that_its_version_names),
     (mutants.late_hand_off_skips_an_owner, rules.test_a_hand_off_skips_an_owner_only_while_that_cannot_begin),
+    (
+        mutants.earlier_blocks_are_forgotten,
+        rules.test_no_hand_off_is_taken_for_a_version_in_which_an_earlier_block_may_have_worked,
+    ),
+    (
+        mutants.an_answer_of_any_version_counts,
+        lambda: rules.test_an_answer_counts_only_for_the_versions_of_the_claim(("p", "c", 5)),
+    ),
+    (mutants.former_losers_are_forgotten, rules.test_a_former_loser_is_awaited_until_a_version_is_settled),
 ]
 WORLDS: list[tuple[Mutant, int]] = [
-    (mutants.hand_off_time_is_ignored, 4),
-    (mutants.hands_off_while_it_works, 4),
     (mutants.one_grant_is_enough, 9),
     (mutants.drift_is_ignored, 31),
     (mutants.later_leases_prolong_lost_work, 3),
@@ -67,11 +73,6 @@ def test_a_broken_rule_has_two_processes_work_on_one_item(mutant: Mutant, first:
         if problem is not None and "one owner" in problem and Owning(seed).run().problem is None:
             return
     raise AssertionError(f"{mutant.__name__} survived {BUDGET} worlds")
-
-
-def test_worlds_hand_items_off() -> None:
-    worlds = (world for world in map(Owning, range(BUDGET)) if isinstance(world.work, HandingWork))
-    assert any(world.run().problem is None and world.work.handed_off for world in worlds)
 
 
 def test_every_planted_bug_is_looked_for() -> None:

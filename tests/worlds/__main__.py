@@ -10,8 +10,11 @@ import sys
 import time
 from collections import Counter
 from contextlib import nullcontext
+from pathlib import Path
 
 from tests.worlds.run import run_seed
+
+ROOT = Path(__file__).parents[2]
 
 
 def parse_seeds(text):
@@ -30,7 +33,7 @@ def replay(digests, jobs=1):
     seeds = ",".join(map(str, digests))
     command = [sys.executable, "-m", "tests.worlds", "--all", "--seeds", seeds, "--jobs", str(jobs)]
     ran = subprocess.run(
-        command, env=os.environ | {"PYTHONHASHSEED": other}, stdout=subprocess.PIPE, text=True
+        command, cwd=ROOT, env=os.environ | {"PYTHONHASHSEED": other}, stdout=subprocess.PIPE, text=True
     )
     lines = [line.split() for line in ran.stdout.splitlines() if line.startswith("seed ")]
     again = {int(words[1]): words[2] for words in lines}

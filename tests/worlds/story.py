@@ -81,6 +81,11 @@ class Story:
         await self._sleep(0, self.random.choice([0.0, 0.5, 2.0]))
         await replica.enter(spec)
 
+    async def end_the_slowest(self, _):
+        """A member ends the block with the longest drain."""
+        work = max(self.plan.works, key=lambda work: work.drain or 0.0)
+        await self.re_enter(self.world.replicas[str(self.world.workers[0].find_owner(*work.items[0]))], work)
+
     async def flicker(self, replica):
         """A block ends as soon as it has been entered, as after a failed start, and is entered again."""
         work = self.random.choice(self.plan.works)

@@ -11,7 +11,6 @@ from rapid.protocol.node import Node
 from rapid.simulation.errors import InvariantViolation
 from rapid.simulation.random_worlds.checks import EndNotifications, unsettled
 from rapid.simulation.random_worlds.exclusive_work import ExclusiveWork
-from rapid.simulation.random_worlds.handoffs import HandingWork
 from rapid.simulation.random_worlds.outcome import Outcome
 from rapid.simulation.world import World
 
@@ -43,8 +42,7 @@ class RandomWorld(ABC):
         EndNotifications(self.world)
         rng = Random(f"{seed}/exclusive work")
         share = rng.choice(self.shares)
-        kind = Random(f"{seed}/hand-off").choice((ExclusiveWork, HandingWork))
-        self.work = kind(
+        self.work = ExclusiveWork(
             self.world, rng, share=share, lag=rng.choice((0.0, 0.5)), drain=rng.choice((0.1, 3.0))
         )
 

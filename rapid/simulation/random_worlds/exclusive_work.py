@@ -1,4 +1,8 @@
-"""Simulates exclusive work, and checks that no item has two workers at once (docs/ownership.md)."""
+"""Holds items for as long as the lease protocol allows, and checks that none has two holders at once.
+
+This tests the protocol's leases (docs/ownership.md). Shards, hand-offs, calls and schedules are not imitated:
+their real code runs in :mod:`rapid.testing`.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ import xxhash
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint
-from rapid.protocol.lease.ownership import GOES_ON, Ownership
+from rapid.protocol.lease.ownership import Ownership
 from rapid.protocol.outputs import Event, Evicted, Installed, LeaseRenewed
 from rapid.simulation.engine.process import Process
 from rapid.simulation.random_worlds.one_owner import Item, OneOwner, Worker
@@ -36,14 +40,11 @@ def owner_of(name: str, configuration: Configuration) -> Endpoint:
 
 
 class Application:
-    """The exclusive work of one process.
+    """The least that a user of leases must do: take what is free, and release what it has lost.
 
     It learns of views ``lag`` seconds late, and needs ``drain`` seconds to end work. ``begins`` is called
     with each item that it begins to work on.
     """
-
-    handoff = 0.0
-    """The hand-off time that all members announce."""
 
     def __init__(
         self,
@@ -63,17 +64,11 @@ class Application:
         """The running items, each with its deadline; infinite for items that it still owns."""
         self._clusters: dict[Item, ClusterId] = {}
         """The cluster in which the work on each item last began."""
-        self._ending: list[Item] = []
-        """The lost items that keep running until all members know their next owner."""
         self._events = deque[Event]()
         """The events that the application has not handled yet, other than leases."""
         self._view: Configuration | None = None
         self._released: Configuration | None = None
         self._wakes_at = inf
-
-    def owner(self, name: str, view: Configuration) -> Endpoint:
-        """Return the member to which a view gives an item."""
-        return owner_of(name, view)
 
     def works_on(self, item: Item) -> bool:
         """Return whether the application may be working on the item at this instant.
@@ -118,41 +113,23 @@ class Application:
         match event:
             case Installed(view, _, skipped):
                 me, unseen = self.process.host.endpoint, bool(skipped) or self._view is None
-                items = [(self.process.service, name) for name in NAMES if self.owner(name, view) == me]
-                lost = ownership.follow(
-                    view.cluster_id,
-                    view.version,
-                    items,
-                    now,
-                    skipped=unseen,
-                    granted=self.handoff,
-                    handoffs={"others": self.handoff},
-                )
+                items = [(self.process.service, name) for name in NAMES if owner_of(name, view) == me]
+                lost = ownership.follow(view.cluster_id, view.version, items, now, skipped=unseen)
                 self._view = view
             case LeaseRenewed():
                 ownership.renewed(event.cluster_id, event.version, event.until, settled=event.settled)
-                if event.installed and self._view is not None and event.version >= self._view.version:
-                    self._end_lost()
             case Evicted():
                 self._view = None
                 lost = ownership.lose_all()
-        self._lose(lost, now)
+        self._lose(lost)
         self._act()
 
-    def _lose(self, items: list[Item], now: float) -> None:
+    def _lose(self, items: list[Item]) -> None:
         until = self._ownership.loss.until
         for item in items:
             if item in self._hands:
                 self._hands[item] = min(self._hands[item], until)
-                self._ending.append(item)
-        if items:
-            pause = 0.0 if self._view is None else max(0.0, GOES_ON * (until - now))
-            self._later(pause, self._end_lost)
-
-    def _end_lost(self) -> None:
-        ending, self._ending = self._ending, []
-        for item in ending:
-            self._later(self._drain, partial(self._end, item))
+                self._later(self._drain, partial(self._end, item))
 
     def _end(self, item: Item) -> None:
         if self._hands.get(item, inf) < inf:
@@ -165,14 +142,11 @@ class Application:
         self._hands = {item: end for item, end in self._hands.items() if now < min(end, until)}
         return now
 
-    @property
-    def _has_released(self) -> bool:
-        return all(end == inf for end in self._hands.values())
-
     def _act(self) -> None:
         """Release the lost items, and start the free ones."""
         now, view = self._expire(), self._view
-        if view is not None and view is not self._released and self._has_released:
+        has_ended = all(end == inf for end in self._hands.values())
+        if view is not None and view is not self._released and has_ended:
             self._released = view
             self._world.call(self.process, lambda node, at: node.release(view.cluster_id, view.version, at))
         for item in self._ownership.free(now):
@@ -242,17 +216,14 @@ class ExclusiveWork:
                 continue
             of_service = problems.setdefault(process.service, {})
             of_service.setdefault(view.cluster_id, "")
-            if (application := self._applications.get(process.number)) is None:
+            if self._applications.get(process.number) is None:
                 continue
             for name in NAMES:
-                owns = application.owner(name, view) == process.host.endpoint
+                owns = owner_of(name, view) == process.host.endpoint
                 if owns and (process, view.cluster_id) not in workers.get((process.service, name), ()):
                     problem = f"{process} does not work on {name}, which v{view.version} gives to it"
                     of_service[view.cluster_id] = problem
         return next((min(found.values()) for found in problems.values() if all(found.values())), None)
-
-    def _create_application(self, process: Process, lag: float, drain: float) -> Application:
-        return Application(self._world, process, self._on_begin, lag, drain)
 
     def _on_event(self, endpoint: Endpoint, event: Event) -> None:
         process = self._world.processes_of(endpoint)[-1]
@@ -260,7 +231,7 @@ class ExclusiveWork:
             application = None
             if self._rng.random() < self._share:
                 lag, drain = self._rng.random() * self._lag, self._rng.random() * self._drain
-                application = self._create_application(process, lag, drain)
+                application = Application(self._world, process, self._on_begin, lag, drain)
                 self._world.after(0.0, application.start)
             self._applications[process.number] = application
         if (known := self._applications[process.number]) is not None:
