@@ -29,7 +29,7 @@ async def start(stack: AsyncExitStack, *command: object) -> asyncio.subprocess.P
         *map(str, command), stdout=asyncio.subprocess.PIPE, limit=1 << 24
     )
     stack.push_async_callback(process.wait)
-    stack.callback(lambda: process.returncode is None and process.kill())
+    stack.callback(lambda: process.kill() if process.returncode is None else None)
     return process
 
 

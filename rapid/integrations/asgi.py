@@ -13,7 +13,7 @@ from urllib.parse import quote, unquote
 import rapid
 from rapid.arguments import require_bool, require_callable, require_whole
 from rapid.durations import Duration, require_seconds
-from rapid.errors import HandlerError, NotExecuted, OutcomeUnknown, Overloaded, SettingsError, StateError
+from rapid.errors import HandlerError, NotExecuted, OutcomeUnknown, SettingsError, StateError
 from rapid.integrations.asgi_keys import path_key, route_path
 from rapid.integrations.asgi_messages import (
     EVENT_STREAM,
@@ -32,12 +32,13 @@ from rapid.integrations.asgi_messages import (
     report,
     respond,
 )
-from rapid.integrations.asgi_owner import CLUSTER, WATCH_DELAY, Owner, Waiting
+from rapid.integrations.asgi_owner import CLUSTER, FORWARDED_LIMIT, FULL, WATCH_DELAY, Owner, Waiting
 from rapid.integrations.asgi_streams import DONE, MOVED, Client, relay
 from rapid.integrations.asgi_tunnels import Tunnels
 from rapid.log import log
 from rapid.messaging.exchange import is_absent
 from rapid.runtime.environment import environment
+from rapid.work.assignment import fingerprint
 from rapid.work.shards import shards
 
 __all__ = ["ShardMiddleware"]
@@ -202,7 +203,7 @@ class ShardMiddleware:
                 "ShardMiddleware found no cluster: create the application with "
                 "lifespan=rapid.integrations.fastapi.lifespan(...), or yield that lifespan's state from yours"
             )
-        self._cluster, name = cluster, self._options["name"]
+        self._cluster, name = cluster, fingerprint(self._options["name"])
         self._tunnels = Tunnels(cluster.lease_client, f"asgi:tunnels:{name}")
         stack.push_async_callback(self._tunnels.close)
         owner = self._owner = Owner(
@@ -244,8 +245,9 @@ class ShardMiddleware:
             try:
                 response = await self._block.call(shard, request, timeout=self._timeout)
             finally:
-                for pending in (timer, *watching):
-                    pending.cancel()
+                timer.cancel()
+                for task in watching:
+                    task.cancel()
                 tunnel.close()
                 del self._owner.waiting[tunnel.id]
         except NotExecuted:
@@ -276,12 +278,15 @@ class ShardMiddleware:
                     await respond(scope, send, 307, "", [(b"location", location)])
                     return
                 try:
-                    await self._serve_there(shard, client, owner, left)
-                    return
+                    if await self._serve_there(shard, client, owner, left):
+                        return
+                    self._warn(
+                        owner, f"it serves {FORWARDED_LIMIT} connections of others, which is the limit"
+                    )
+                    break
                 except NotExecuted as error:
-                    is_old = is_absent(error) and owner.node_id.level < _FORWARDING_LEVEL
-                    if is_old or isinstance(error, Overloaded):
-                        self._warn(owner, "it runs an older release" if is_old else str(error))
+                    if is_absent(error) and owner.node_id.level < _FORWARDING_LEVEL:
+                        self._warn(owner, "it runs an older release, and has no url of its own")
                         break
             await asyncio.sleep(min(pause, left))
             pause = min(2 * pause, _LONGEST_PAUSE)
@@ -296,8 +301,11 @@ class ShardMiddleware:
             has_moved = False
         await client.finish(MOVED if has_moved else DONE)
 
-    async def _serve_there(self, shard: Any, client: Client, owner: rapid.Member, seconds: float) -> None:
-        """Relay a connection to the owner. Raises :class:`NotExecuted` unless its application has got it."""
+    async def _serve_there(self, shard: Any, client: Client, owner: rapid.Member, seconds: float) -> bool:
+        """Relay a connection to the owner, or return False when that has too many.
+
+        Raises :class:`NotExecuted` when another attempt may succeed.
+        """
         tunnel = self._tunnels.open(environment().random.getrandbits(64), owner)
         request = encode_request(client.scope, b"", tunnel=tunnel.id, shard=repr(shard))
         calls = self._cluster.lease_client.member.calls
@@ -305,13 +313,14 @@ class ShardMiddleware:
         tunnel.on_end = opening.cancel  # the owner was removed, or has answered through the tunnel
         try:
             await asyncio.wait([opening])
-            if not opening.cancelled():
-                opening.result()
+            if not opening.cancelled() and opening.result() == FULL:
+                return False
             await relay(client, tunnel)
         except OutcomeUnknown:
             await client.finish(MOVED)
         finally:
             tunnel.close()
+        return True
 
     def _location(self, owner: rapid.Member, scope: Scope) -> bytes | None:
         """Return the URL of a request at the owner's own server, or None where a redirect would not help."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import rapid
-from rapid.errors import LeaseLost, NotExecuted, Overloaded
+from rapid.errors import LeaseLost, NotExecuted
 from rapid.integrations.asgi_messages import (
     Application,
     Receive,
@@ -31,6 +31,8 @@ WATCH_DELAY = 0.05
 """Seconds before a request's client is watched for a disconnect. Most requests are over by then."""
 FORWARDED_LIMIT = 16384
 """The most WebSockets and streams that a member serves for the others."""
+FULL = b"full"
+"""The answer to one more."""
 
 
 @dataclass
@@ -143,7 +145,7 @@ class Owner:
         if sender is None or term is None or not self.serves(shard):
             raise NotExecuted("the shard does not run there")
         if self._forwarded >= FORWARDED_LIMIT:
-            raise Overloaded(f"it serves {FORWARDED_LIMIT} forwarded connections, which is the limit")
+            return FULL
         self._forwarded += 1
         scope["state"] = self._lifespan["state"]
         self._tunnels.spawn(

@@ -1,6 +1,7 @@
 """Behind ShardMiddleware a connection behaves alike on its owner and through any other replica."""
 
 import asyncio
+from collections import Counter
 from contextlib import asynccontextmanager
 from enum import Enum
 from typing import Annotated
@@ -184,6 +185,17 @@ async def test_a_redirect_leads_to_another_server_or_is_not_made(network):
             view = await b.cluster.update(metadata=metadata)
             await a.cluster.wait_for(predicate=lambda seen, view=view: seen.version >= view.version)
             assert await is_forwarded()
+
+
+@virtual
+async def test_an_owner_refuses_connections_beyond_its_limit_only(network, monkeypatch):
+    monkeypatch.setattr("rapid.integrations.asgi_owner.FORWARDED_LIMIT", 1100)
+    async with pair(network) as (a, _, path):
+        # more than the calls that may be in flight
+        sockets = [connect(a, "websocket", path) for _ in range(1101)]
+        answers = Counter([(await socket.next()).get("status") for socket in sockets])
+        assert answers == {None: 1100, 503: 1}
+        await network.until(lambda: a.cluster.stats["connections_not_forwarded"] == 1)
 
 
 class Colour(int, Enum):
