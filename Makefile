@@ -102,7 +102,7 @@ help:
 	@echo "make reference    regenerate docs/reference from the sources"
 	@echo "make package      wheel and sdist into dist/, checked, built again, installed and tried"
 	@echo "make other-python OTHER=python3.13  that package, and some tests, under another interpreter"
-	@echo "make compat       upgrades from earlier releases, the oldest dependencies, and packages beside the library"
+	@echo "make compat       the tests of earlier releases and upgrades from them, the oldest dependencies, packages beside the library"
 	@echo "make lint         ruff: the linter, and whether all files are formatted"
 	@echo "make format       format all files, and mend what the linter can mend itself"
 	@echo "make types        mypy, strict, and whether the types of the public API are complete"
@@ -288,7 +288,7 @@ other-python: $(VENV)/.uv
 	build/other/bin/python -m pytest --quiet $(IN_PARALLEL) $(OTHER_TESTS)
 	rm -rf build/other
 
-# in environments of their own; OPTIONS=--brief runs the tests of the runtime with the oldest alone
+# see docs/verification.md; OPTIONS=--brief is the short form
 compat: $(VENV)/.installed-dev $(VENV)/.uv
 	$(BIN)/python -m tests.compat $(OPTIONS)
 
