@@ -9,6 +9,7 @@ from rapid.errors import StateError
 from rapid.overlay.agreed_values import DELETION, Value
 from rapid.overlay.member import LEVEL_0_3, VALUES_LEVEL, Endpoint, level_of
 from rapid.runtime.environment import environment
+from rapid.runtime.view_waits import wait_for_later_view
 from rapid.views.view import View
 
 if TYPE_CHECKING:
@@ -74,7 +75,7 @@ async def compare_and_set(
     if not is_decided(view):
         cluster._call_node(lambda node, now: node.write(write, expected, now))
         try:
-            view = await cluster.wait_for(predicate=is_decided)
+            view = await wait_for_later_view(cluster, view, is_decided)
         finally:
             cluster._call_node(lambda node, now: node.withdraw_write(write))
     return write if read_value(view, name) == (None if write.deletes else write) else None

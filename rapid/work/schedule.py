@@ -291,8 +291,6 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             raise
         if is_stored:
             await self._run_tick(claimed, token)
-        elif not self._must_start(self._read()[1] or record, tick):
-            self._claimed = None
 
     async def _run_tick(self, claimed: Progress, token: FencingToken) -> None:
         started = read_clock() + self._member.clock.offset

@@ -280,7 +280,7 @@ async def test_a_thousand_schedules_start_tick_and_end_in_a_few_views(network):
         await network.until(lambda: all(runs.ticks for runs in all_runs), timeout=30)
         assert member.view.version - first <= 8
         first = member.view.version
-    assert member.view.version - first <= 5
+    assert member.view.version - first <= 12, "blocks that end one by one are announced once a second"
     assert not member.stats["ticks_missed"]
 
 
