@@ -5,11 +5,12 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta, tzinfo
 
 import pytest
+import pytz
+from dateutil import tz
 
 from rapid.work.ticks import COUNT_LIMIT, SECOND, CronTicks, PeriodicTicks, read_rule, to_datetime
 from rapid.work.zones import load_zone
 
-pytz, tz = pytest.importorskip("pytz"), pytest.importorskip("dateutil.tz")
 BERLIN = load_zone("Europe/Berlin")
 
 
