@@ -44,13 +44,13 @@ DIRECTED: list[tuple[Mutant, Callable[[], None]]] = [
     (mutants.former_losers_are_forgotten, rules.test_a_former_loser_is_awaited_until_a_version_is_settled),
 ]
 WORLDS: list[tuple[Mutant, int]] = [
-    (mutants.one_grant_is_enough, 9),
+    (mutants.one_grant_is_enough, 8),
     (mutants.drift_is_ignored, 31),
-    (mutants.later_leases_prolong_lost_work, 3),
+    (mutants.later_leases_prolong_lost_work, 28),
     (mutants.releases_before_work_has_ended, 2),
     (mutants.leaves_while_it_works, 9),
     (mutants.new_owners_do_not_wait, 1),
-    (mutants.former_members_are_forgotten, 9),
+    (mutants.former_members_are_forgotten, 14),
 ]
 """With a world that shows it at present: others are looked at only if that fails to."""
 
