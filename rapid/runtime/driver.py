@@ -265,6 +265,8 @@ class Driver:
     def _lost(self, error: BaseException | None) -> None:
         """End because the event loop runs nothing anymore."""
         self._error = self._error or error
+        if self._transport is not None:
+            self._transport.abandon()
         self._end()
 
     def _end(self) -> None:

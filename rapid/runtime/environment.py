@@ -38,6 +38,8 @@ class Environment:
     """The clocks, the randomness and the library's loop of one process."""
 
     is_virtual = False
+    is_dead = False
+    """Whether the process was killed. Only the test that has killed a virtual one can see that."""
 
     def __init__(self) -> None:
         self.clock: Callable[[], float] = _of_this_system()

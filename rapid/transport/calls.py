@@ -170,6 +170,11 @@ class Calls:
         self._links.clear()
         await self._server.close()
 
+    def abandon(self) -> None:
+        """Fail the calls in flight because the library's loop runs nothing anymore."""
+        for link in self._links.values():
+            Link.end(link, "this member has ended")  # to close its connection would take that loop
+
     def _is_member(self, endpoint: Endpoint, node_id: bytes) -> bool:
         view = self._view()
         member = None if view is None else view.member(endpoint)

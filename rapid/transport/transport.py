@@ -77,6 +77,7 @@ class CallEndpoint(Protocol):
 
     async def accept(self, context: Any) -> None: ...
     async def close(self) -> None: ...
+    def abandon(self) -> None: ...
 
 
 class VirtualHost(Protocol):
@@ -271,6 +272,12 @@ class Transport:
             await self._server.stop(0.05)
         while self._tasks:
             await asyncio.wait(self._tasks)
+
+    def abandon(self) -> None:
+        """Let nobody wait for this transport, whose event loop runs nothing anymore."""
+        self.closed = True
+        if self.calls is not None:
+            self.calls.abandon()
 
     # the interface for the streams
 

@@ -167,6 +167,8 @@ class Supervisor(Generic[Key]):
 
     def running(self) -> list[Term[Key]]:
         """Return the terms whose work runs, including those that are ending."""
+        if self._client.member.environment.is_dead:
+            return []
         return [term for term in (*self._terms.copy().values(), *self._ending.copy()) if term.running]
 
     def status(self) -> WorkStatus:

@@ -68,6 +68,26 @@ async def test_a_block_that_the_test_enters_dies_with_its_member(network) -> Non
 
 
 @virtual
+async def test_the_blocks_of_a_crashed_member_run_nothing_and_fail_their_calls(network) -> None:
+    a, b, _ = await network.start(3)
+
+    async def handle(shard, payload, token):
+        return await asyncio.sleep(float(payload), b"")
+
+    async with rapid.shards(a, 1, handle=handle) as owner, rapid.shards(b, 1) as caller:
+        await caller.call(0, b"0")
+        call = asyncio.create_task(caller.call(0, b"5", timeout=None))
+        await asyncio.sleep(1)
+        assert owner.running == (0,)
+        await network.crash(a, b)
+        assert owner.running == ()
+        with pytest.raises(rapid.OutcomeUnknown):
+            await call
+        with pytest.raises(rapid.NotExecuted):
+            await caller.call(0, b"0", timeout=None)
+
+
+@virtual
 async def test_a_process_can_kill_itself_and_its_tasks_count_as_cancelled(network) -> None:
     a, steps = await network.add(), []
 
