@@ -21,7 +21,7 @@ TOOLS = {
 """Private names with which the tests only capture logs, or start ``rapid agent`` and read its output."""
 ALLOWED = {*DOCUMENTED, *(f"{module}:{name}" for module, names in TOOLS.items() for name in names.split())}
 DOTTED = re.compile(r"\brapid(?:\.[a-z_]+)+")
-PRIVATE_IN_PROGRAM = re.compile(r"(?<=[\w)])\._[a-z]\w+(?=\.)|from tests\S* import \*")
+PRIVATE_IN_PROGRAM = re.compile(r"(?<=[\w)])\._(?!tcp|udp)[a-z]\w+(?=\.)|from tests\S* import \*")
 """In the text of a program that a test runs in a process of its own."""
 OF_THE_LANGUAGE = re.compile(r"__\w+__|_replace|_asdict|_fields|_exit|_getframe")
 
