@@ -119,6 +119,7 @@ def main() -> int:
     if (reason := obstacle()) is not None:
         print(f"no network to break: {reason}", file=sys.stderr)
         return 3
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that no agent is left behind
     print(f"| event | {' | '.join(backends)} |\n|---|{'---|' * len(backends)}", flush=True)
     missed = []
     for name in names:

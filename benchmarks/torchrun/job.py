@@ -80,8 +80,8 @@ class Job:
             if all(steps.values()):
                 self.resumed_at = max(each[0].at for each in steps.values())
                 return sorted(nodes, key=lambda node: steps[node][0].rank)
-            if any(self._agents[node].poll() is not None for node in nodes):
-                raise JobError("the job fails")
+            if ended := {self._agents[node].poll() for node in nodes} - {None}:
+                raise JobError("the job fails" if any(ended) else "the job has ended first")
             time.sleep(0.2)
         raise JobError(f"stuck after {limit:g} s")
 
