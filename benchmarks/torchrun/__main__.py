@@ -79,8 +79,8 @@ def measure(backend: str, name: str, options: argparse.Namespace) -> tuple[str, 
     scenario, folder = SCENARIOS[name], options.out / f"{backend}-{name}"
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    # a spare needs some seconds to start before the job ends
-    steps = 120 if name == "end" else 100 if name == "add" else 30
+    # a further node needs some seconds to start before the job ends
+    steps = 150 if name in ("end", "add") else 30
     with (
         Network(5) as network,
         closing(Job(network, options.python, backend, scenario.nnodes, steps, folder)) as job,
