@@ -8,7 +8,7 @@ from math import inf
 from rapid.overlay.member import Endpoint
 
 WINDOW = 16
-"""The probes of each subject that are compared. A subject that is silent for all of them is always worse."""
+"""The probes of each subject that are compared. One that is silent for as many intervals is always worse."""
 WORSE = 4
 """How many times as many probes as the others a subject must have missed to be reported."""
 RECOVERED_AFTER = 3
@@ -18,13 +18,14 @@ MEMORY = 30
 
 
 class _History:
-    __slots__ = ("is_unhealthy", "late_at", "missed", "silent", "streak")
+    __slots__ = ("is_unhealthy", "late_at", "missed", "silent", "silent_since", "streak")
 
     def __init__(self) -> None:
         self.missed = 0
         """The latest probes as a bitmap, in which bit 0 is the last one and 1 is a miss."""
         self.silent = 0
         """The misses since the last answer, however late that was."""
+        self.silent_since = inf
         self.streak = 0
         self.is_unhealthy = False
         """Whether the last failure was the application's health check, which no noise explains."""
@@ -40,6 +41,7 @@ class LinkQuality:
     """
 
     def __init__(self, probe_interval: float) -> None:
+        self._window = WINDOW * probe_interval
         self._memory = MEMORY * probe_interval
         self._histories: dict[Endpoint, _History] = {}
         self._late_at = -inf
@@ -50,10 +52,12 @@ class LinkQuality:
         self._histories = {endpoint: self._histories[endpoint] for endpoint in kept}
         self._histories.update((endpoint, _History()) for endpoint in new)
 
-    def record(self, subject: Endpoint, answered: bool, *, healthy: bool = True) -> None:
+    def record(self, subject: Endpoint, sent_at: float, *, answered: bool, healthy: bool = True) -> None:
         """Record the outcome of a probe, and of its health check."""
         history = self._histories[subject]
         history.missed = (history.missed << 1 | (not answered)) & ((1 << WINDOW) - 1)
+        if not history.silent:
+            history.silent_since = sent_at
         history.silent = 0 if answered else history.silent + 1
         if answered and healthy:
             history.streak += 1
@@ -89,7 +93,8 @@ class LinkQuality:
         if len(noise) > 2:
             noise.pop()  # one other faulty subject says nothing about the network
         needed = max(least, WORSE * sum(noise) / max(1, len(noise)))
-        return history.missed.bit_count() >= needed or history.silent >= WINDOW
+        is_gone = history.silent > 0 and now >= history.silent_since + self._window
+        return is_gone or history.missed.bit_count() >= needed
 
     def is_noisy(self, now: float, besides: Endpoint | None = None) -> bool:
         """Return whether a quarter of the subjects have recently answered late."""

@@ -10,6 +10,7 @@ from random import Random
 from typing import NamedTuple
 
 from rapid.detection.alert import AlertReason
+from rapid.detection.backoff import backoff
 from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
 from rapid.detection.link_quality import LinkQuality
 from rapid.detection.subject_reports import ring_bits
@@ -29,6 +30,10 @@ STABLE_AFTER = 4
 sends two thirds more messages."""
 INITIAL_MISSES_ALLOWED = 3
 """Unanswered probes of a new subject that do not count: on a busy machine it takes long to connect."""
+BACKOFF_AFTER = 2
+"""The probes of a faulty, silent subject that keep the usual pace, so that a short outage ends promptly."""
+LONGEST_PAUSE = 3
+"""The most intervals between two probes of such a subject. It then gets fewer than when it was reliable."""
 BULK_JOIN = 30
 """The number of new members in one view above which the first probes of new subjects are delayed."""
 BULK_JOIN_PER_INTERVAL = 100
@@ -57,6 +62,7 @@ class Edge:
         "passed",
         "phase",
         "deferred",
+        "repeats",
         "replaced",
         "rings",
         "sent_at",
@@ -81,6 +87,8 @@ class Edge:
         self.outcomes = 0
         self.streak = 0
         """The number of consecutive successful probes."""
+        self.repeats = 0
+        """The number of consecutive probes that the subject has missed silently since it became faulty."""
         self.misses_allowed = INITIAL_MISSES_ALLOWED
         """The number of unanswered probes still to ignore because the subject is new."""
         self.deferred: float = 0
@@ -155,6 +163,7 @@ class Monitor:
     - A probe that is not answered within half of the timeout is sent once more, so that one lost message does
       not count as a failure. With ``checks`` the application checks the subject's health for each probe as
       well, and the probe succeeds only when both succeed in time.
+    - A faulty subject that stays silent may be overloaded, so its probes back off and are not resent.
     - A refused connection means that the process has ended. The edge is then probed every ``probe_retry``
       seconds until the failure detector decides.
     - A faulty edge is reported only if it is worse than the others; see :class:`LinkQuality`.
@@ -246,6 +255,16 @@ class Monitor:
         This process has restarted, and after a power failure the others may still be starting.
         """
         self._restart_grace_until = now + self._settings.quorum_timeout
+
+    def forget_outcomes(self) -> None:
+        """Judge all subjects anew. Their backoff continues, since overload may have caused the verdicts."""
+        for endpoint, old in self.edges.items():
+            edge = self.edges[endpoint] = Edge(old.subject, old.rings, self._make_failure_detector(), old.at)
+            edge.repeats = old.repeats
+            if old.repeats:
+                edge.misses_allowed = 0
+        self._links.watch((), self.edges)
+        self._rebuild_heap()
 
     def stop(self) -> None:
         self.edges = {}
@@ -376,7 +395,7 @@ class Monitor:
             edge.phase = PROBED_TWICE
             # counted from now, so that a delay of this process does not shorten the time for the subject
             self._schedule(edge, now + self._answer_timeout(now))
-            if not edge.acked:
+            if not edge.acked and edge.repeats <= BACKOFF_AFTER:
                 self._steps.append(ProbeSubject(edge))
         else:
             self._fail(edge, edge.missing, now)
@@ -398,11 +417,11 @@ class Monitor:
 
     def _succeed(self, edge: Edge, now: float) -> None:
         """Record a successful probe and schedule the next one."""
-        edge.misses_allowed = 0
+        edge.misses_allowed = edge.repeats = 0
         edge.streak += 1
         interval = self._settings.probe_interval
         edge.record(True, now, interval)
-        self._links.record(edge.subject.endpoint, True)
+        self._links.record(edge.subject.endpoint, edge.sent_at, answered=True)
         skipped = self._skipped_probes(now)
         # probe all stable subjects in the same intervals, so that the process wakes less often
         every = 2 if edge.streak >= STABLE_AFTER and not skipped else 1
@@ -427,16 +446,19 @@ class Monitor:
             edge.failed_by = reason
             edge.record(False, now, settings.probe_interval)
             unhealthy = reason is AlertReason.UNHEALTHY
-            self._links.record(edge.subject.endpoint, answered=unhealthy, healthy=not unhealthy)
+            self._links.record(edge.subject.endpoint, edge.sent_at, answered=unhealthy, healthy=not unhealthy)
         else:
             edge.misses_allowed -= 1
+        backs_off = reason is AlertReason.SILENT and (edge.faulty or edge.repeats)
+        edge.repeats = edge.repeats + 1 if backs_off else 0
         is_reportable = self._is_reportable(edge, now)
         if refused and not is_reportable:
             until = edge.sent_at + settings.probe_retry
         elif stable and reason is AlertReason.SILENT:
             until = now
         else:
-            until = edge.sent_at + settings.probe_interval
+            repeats = edge.repeats - BACKOFF_AFTER
+            until = edge.sent_at + settings.probe_interval * backoff(1, repeats, LONGEST_PAUSE)
         self._idle_until(edge, max(now, until))
         if is_reportable:
             self._steps.append(Faulty(edge))

@@ -239,7 +239,7 @@ def install(
         on_removed(parts, state, configuration, now)
         return
     if cut is not None and not cut.size:
-        parts.monitor.stop()  # an epoch reset discards the outcomes of probes as well
+        parts.monitor.forget_outcomes()  # like the alerts, they are out of date after an epoch reset
     previous, state.epoch = state.epoch, Epoch(context, configuration, now, context.options.alerted)
     if previous.awaits_majority:  # the members that have sent this configuration may have restarted as well
         state.epoch.await_majority(now)

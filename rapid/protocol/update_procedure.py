@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from rapid.detection.backoff import backoff
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Member
 from rapid.protocol.context import Context
-from rapid.protocol.epoch.audience import asked
+from rapid.protocol.epoch.audience import VOTERS_ONLY, asked, longest_pause
 from rapid.protocol.messages import UpdateRequest
 
 
@@ -24,7 +25,10 @@ class UpdateProcedure:
     def ask(self, mine: Configuration, now: float) -> None:
         """Send the update request to the members that report it in this configuration."""
         context = self._context
-        self.due = now + context.settings.join_attempt_timeout
+        repeats = self._attempts + 1 - VOTERS_ONLY  # until then, each attempt asks other members
+        self.due = now + backoff(
+            context.settings.join_attempt_timeout, repeats, longest_pause(mine, context.settings)
+        )
         request = UpdateRequest(context.me, self.wanted, mine.cluster_id, mine.version)
         for endpoint in asked(mine, context.me, self._attempts):
             if endpoint != context.me:

@@ -13,6 +13,7 @@ import xxhash
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import SPONSOR_LEVEL, Endpoint
+from rapid.settings import Settings
 
 FANOUT = 5
 """The number of gossip neighbours in a large cluster. Digests on probes reveal entries that were missed."""
@@ -23,6 +24,10 @@ VOTERS_TOLD = 5
 where all of them have the same reports at once, they propose the same cut."""
 VOTERS_ONLY = 3
 """After so many attempts a member also asks its observers, because it may be cut off from all voters."""
+ATTEMPTS_PER_TIMEOUT = 3
+"""How often a message is repeated per ``quorum_timeout`` at least, where few members share a voter."""
+LONGEST_PAUSE = 60
+"""The most probe intervals between two repetitions, however many members share a voter."""
 
 
 def gossip_neighbours(
@@ -83,6 +88,15 @@ def asked(configuration: Configuration, endpoint: Endpoint, attempt: int = 0) ->
     start = attempt * VOTERS_TOLD % max(1, len(voters))
     observers = configuration.observers(endpoint) if attempt >= VOTERS_ONLY else ()
     return dict.fromkeys((*(voters[start:] + voters[:start])[:VOTERS_TOLD], *observers))
+
+
+def longest_pause(configuration: Configuration, settings: Settings) -> float:
+    """Return the limit of the backoff of messages to the voters, in seconds.
+
+    It grows with the members per voter, so that a voter gets about one such message per ``probe_interval``.
+    """
+    intervals = min(configuration.size / configuration.voter_count, LONGEST_PAUSE)
+    return max(settings.quorum_timeout / ATTEMPTS_PER_TIMEOUT, intervals * settings.probe_interval)
 
 
 def rotated(endpoints: Sequence[Endpoint], endpoint: Endpoint) -> list[Endpoint]:

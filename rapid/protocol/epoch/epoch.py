@@ -9,6 +9,7 @@ from math import inf
 from rapid.consensus.quorum import classic_quorum
 from rapid.consensus.statements import NO_RANK
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.backoff import backoff
 from rapid.detection.cut_detector import WITNESSES, CutDetector
 from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay import memory_size
@@ -127,6 +128,8 @@ class Epoch:
         self._writes_from = now + settings.batch_max_delay
         self._offer_at = self._writes_from if context.writes else inf
         self._offers = 0
+        self._resent, self._resend_at = 0, -inf
+        """How often this non-voter has resent its latest reports, and when it may do so again."""
         self._writes_room = WRITES_ROOM
 
     def inherit(self, previous: Epoch, now: float) -> None:
@@ -261,8 +264,8 @@ class Epoch:
             return
         alert = own.make(subject, status, rings, reason, now)
         if alert is None:
-            if status is Status.UP and not self.votes:
-                # the joiner has asked again, so the report may be lost; only voters repair gossip by digests
+            if status in (Status.UP, Status.DOWN) and not self.votes:
+                # its cause persists, so the report may be lost; only voters repair gossip by digests
                 self._quorum_check.doubt(now)
             return
         if status is not Status.UP:
@@ -296,6 +299,8 @@ class Epoch:
         if not is_proposed and not self.detector.is_stable(report.subject):
             self._stats["reports_withdrawn"] += 1
             self.batch.add(self._own.withdraw(report.subject), now)
+            if not self.votes:
+                self._quorum_check.doubt(now)
 
     def offer_writes(self, now: float) -> None:
         """Gossip this member's pending writes as soon as the epoch is old enough."""
@@ -356,10 +361,8 @@ class Epoch:
             self._quorum_check.heard(peer, now)
         elif self.votes:
             self._quorum_check.silent.pop(peer, None)
-        elif quorum_lost:
-            self._quorum_check.doubt(now)
         else:
-            self._quorum_check.heard(peer, now)
+            self._quorum_check.told(peer, now, lost=quorum_lost)
 
     def wake(self, now: float) -> Sequence[Member]:
         """Run all timers that are due. Return the unstable joiners that this member must probe."""
@@ -427,6 +430,7 @@ class Epoch:
             self._stats[f"rejected:alert_{problem}"] += 1
         elif (new := self.detector.add(alert)) is not None:
             self.gossip.append(new, source, now)
+            self._resent, self._resend_at = 0, -inf
             self._await_routine_changes(now)
             if source is not None and new.status in (Status.DOWN, Status.WITHDRAWN):
                 observers = self.configuration.observers(new.subject.endpoint)
@@ -464,7 +468,9 @@ class Epoch:
         self._offer_at = inf
         if writes and not self.votes:
             # only voters repair gossip by digests, so a non-voter resends its writes to each voter in turn
-            self._offer_at = now + self._settings.join_attempt_timeout
+            longest = audience.longest_pause(self.configuration, self._settings)
+            rounds = self._offers // self.configuration.voter_count
+            self._offer_at = now + backoff(self._settings.join_attempt_timeout, rounds, longest)
             if repeated:
                 mine, voters = self.configuration, audience.rotated(self.configuration.voters, self._me)
                 batch = GossipBatch(self._me, mine.cluster_id, mine.version, writes=repeated)
@@ -599,7 +605,11 @@ class Epoch:
         if other is None:
             return
         self._stats["random_syncs"] += 1
-        self._context.outbox.send(other, self.gossip.full_state(complete=self.votes))
+        if self.votes or (self.gossip.count and now >= self._resend_at):
+            self._context.outbox.send(other, self.gossip.full_state(complete=self.votes))
+            longest = audience.longest_pause(self.configuration, self._settings)
+            self._resend_at = now + backoff(self._settings.probe_interval, self._resent, longest)
+            self._resent += 1
         if not self.votes or self.quorum_lost:
             # it need not answer with the reports of all others, and may have been replaced
             voter = self.configuration.participant(other)

@@ -34,6 +34,10 @@ class QuorumCheck:
         self._probe_timeout = context.settings.probe_timeout
         self._lag = context.lag
         self._sync = RandomSync(configuration, context.me, context.settings, context.rng)
+        self._votes = configuration.votes(context.me)
+        self._doubted_at = -inf
+        self._doubters: set[Endpoint] = set()
+        """The peers whose last answer said that they have no quorum."""
         self._proposed_at = inf
         self._look_at = inf
         self._probe_at = inf
@@ -113,6 +117,7 @@ class QuorumCheck:
 
     def doubt(self, now: float) -> None:
         """Start the check, because this member may be cut off from the quorum."""
+        self._doubted_at = now
         if self.awaits_majority:
             self._sync.begin(now)
             self._reschedule()
@@ -121,6 +126,19 @@ class QuorumCheck:
             self._sync.forget()
             self._sync.begin(now)
             self._reschedule()
+
+    def told(self, peer: Endpoint, now: float, *, lost: bool) -> None:
+        """A peer has told this non-voter whether it has a quorum. Its recovery ends the backoff here."""
+        if lost:
+            self._doubters.add(peer)
+            self.doubt(now)
+            return
+        self.heard(peer, now)
+        if peer in self._doubters:
+            self._doubters.remove(peer)
+            if self.lost:
+                self._sync.restart(now)
+                self._reschedule()
 
     def unreachable(self, endpoints: Sequence[Endpoint], now: float) -> None:
         """Mark the quorum as lost if the voters other than these unreachable members are no majority."""
@@ -136,7 +154,7 @@ class QuorumCheck:
         """A majority has answered another member on behalf of this one, so the next timeout starts now."""
         if self._look_at < inf and not (self.awaits_majority or self.cluster_ended):
             self.lost = False
-            self._look_at = now + self._timeout
+            self._look_at = self._continue_check(now)
             self._reschedule()
 
     def classic_round(self, now: float) -> None:
@@ -157,7 +175,7 @@ class QuorumCheck:
             return None
         # a majority can only be counted among all voters
         asks_all = self.lost and self._proposed_at == inf
-        drawn = self._sync.draw(() if asks_all else detector.failing, now, self._lag.at(now))
+        drawn = self._sync.draw(() if asks_all else detector.failing, now, self._lag.at(now), lost=self.lost)
         if drawn is not None:
             self.silent.setdefault(drawn, now)
         self._reschedule()
@@ -195,9 +213,23 @@ class QuorumCheck:
         elif self._proposed_at == inf and (majority := self._sync.majority) is not None:
             self.lost = not majority
             self._sync.forget()
+            if majority:
+                self._sync.restart(now)
         if self.lost:
             self._sync.begin(now)  # the sync may have stopped for lack of voters to draw
+        elif not self._votes:
+            return self._continue_check(now)
         return min(expires, now + self._timeout)
+
+    def _continue_check(self, now: float) -> float:
+        """Return when to look again, now that the voters answer. The check ends when its cause has.
+
+        By then the voters have had a whole timeout to get this member's reports.
+        """
+        if now <= self._doubted_at + self._timeout:
+            return now + self._timeout
+        self._sync.stop()
+        return inf
 
     def _reached_majority(self, now: float) -> None:
         """Mark the quorum as restored, and restart the timeouts of checks that began meanwhile."""

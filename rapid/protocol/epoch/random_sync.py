@@ -8,8 +8,10 @@ from math import inf, sqrt
 from random import Random
 
 from rapid.consensus.quorum import classic_quorum
+from rapid.detection.backoff import backoff
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
+from rapid.protocol.epoch.audience import ATTEMPTS_PER_TIMEOUT, longest_pause
 from rapid.settings import Settings
 
 SAMPLE = 16
@@ -17,12 +19,13 @@ SAMPLE = 16
 exactly."""
 LAG_FACTOR = 20
 """The pause between two draws as a multiple of the timer lag, since a full state is expensive to read."""
-DRAWS = 3
-"""The minimum number of draws per ``quorum_timeout``, however busy the member is."""
 
 
 class RandomSync:
     """After :meth:`begin`, draws a random voter once per ``probe_interval``, or less often under lag.
+
+    The pause backs off. A voter's starts anew with each answer, since voters ask each other evenly. Members
+    without a vote may be many, and all ask the same few voters.
 
     After many failures the rings may no longer connect the remaining members. (memberlist calls such an
     exchange push/pull.)
@@ -39,7 +42,10 @@ class RandomSync:
         self._configuration = configuration
         self._me = me
         self._interval = settings.probe_interval
-        self._longest = max(settings.probe_interval, settings.quorum_timeout / DRAWS)
+        self._longest = max(settings.probe_interval, settings.quorum_timeout / ATTEMPTS_PER_TIMEOUT)
+        self._longest_without_quorum = longest_pause(configuration, settings)
+        self._votes = configuration.votes(me)
+        self._repeats = 0
         self._rng = rng
         self._drawn: dict[Endpoint, bool] = {}
         """The recently drawn voters, and whether each has sent a message since."""
@@ -54,15 +60,28 @@ class RandomSync:
         """Start to draw voters. Idempotent."""
         self.due = min(self.due, now + self._interval)
 
+    def restart(self, now: float) -> None:
+        """End the backoff, because there is news."""
+        self._repeats = 0
+        self.begin(now)
+
+    def stop(self) -> None:
+        self._repeats, self.due = 0, inf
+
     def heard(self, endpoint: Endpoint) -> None:
         """Record a message from this member."""
         if endpoint in self._drawn:
             self._drawn[endpoint] = True
+            if self._votes:
+                self._repeats = 0
 
-    def draw(self, failing: Iterable[Endpoint], now: float, lag: float = 0.0) -> Endpoint | None:
+    def draw(
+        self, failing: Iterable[Endpoint], now: float, lag: float = 0.0, *, lost: bool = False
+    ) -> Endpoint | None:
         """Draw a voter that is not failing, preferring one not drawn recently. Return None if there is none.
 
-        ``lag`` is this member's timer lag, in seconds.
+        ``lag`` is this member's timer lag, in seconds. Until the quorum is ``lost``, several voters are drawn
+        within each ``quorum_timeout``, so that one lost answer does not decide.
         """
         left_out = self._find_indices((self._me, *failing))
         if len(left_out) == self._voters:
@@ -75,7 +94,11 @@ class RandomSync:
             index += skipped <= index
         chosen = self._configuration.voters[index]
         self._drawn.setdefault(chosen, False)
-        self.due = now + max(self._interval, min(LAG_FACTOR * lag, self._longest))
+        pause = backoff(
+            self._interval, self._repeats, self._longest_without_quorum if lost else self._longest
+        )
+        self._repeats += 1
+        self.due = now + max(pause, min(LAG_FACTOR * lag, self._longest))
         return chosen
 
     def _find_indices(self, endpoints: Iterable[Endpoint]) -> set[int]:

@@ -6,9 +6,11 @@ from collections import Counter
 from collections.abc import Sequence
 from math import inf
 
+from rapid.detection.backoff import backoff
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.epoch.audience import longest_pause
 from rapid.settings import Settings
 
 ROUNDS = 4
@@ -52,7 +54,7 @@ class Survey:
             self._rounds = 0
             if self.due == inf:
                 self._asked.clear()
-                self.due = now + self._pause
+            self.due = min(self.due, now + self._pause)
 
     @property
     def unreachable(self) -> list[Endpoint]:
@@ -86,7 +88,9 @@ class Survey:
         self._rounds += 1
         if self._rounds > 2 * ROUNDS:
             lost = self.unreachable
-            self.due = now + self._settings.probe_interval if lost else inf
+            longest = longest_pause(self._configuration, self._settings)
+            pause = backoff(self._settings.probe_interval, self._rounds - 2 * ROUNDS - 1, longest)
+            self.due = now + pause if lost else inf
             return [member for endpoint in lost if (member := self._configuration.member(endpoint))], []
         self.due = now + (2 * self._settings.probe_interval if noisy else self._settings.probe_timeout / 2)
         probed, silent = [], []

@@ -5,12 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from math import inf
 
+from rapid.detection.backoff import backoff
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.outputs import Discover
 
 ROUNDS = 5
 """The number of probes that each peer receives in one check."""
+SILENT_ROUNDS = 2
+"""A check ends after so many rounds without any answer, so an overloaded process gets fewer late ones."""
+LONGEST_PAUSE = 8
+"""The most probe intervals between two checks. It bounds the return after a repair."""
 HEALTHY_RATIO = 0.75
 """The required share of answered probes. Peers that never answer are ignored, since they may have failed.
 
@@ -59,6 +64,7 @@ class RejoinCheck:
         self._last_members = last_members
         self.reason = "its probes have not been answered yet"
         self._pause = pause
+        self._failures = 0
         self._rounds = 0
         self._chosen: Sequence[Endpoint] = ()
         self._sequence = FIRST_SEQUENCE
@@ -82,7 +88,7 @@ class RejoinCheck:
         """Send the next probes, or return whether the check has succeeded."""
         if now < self.due:
             return False
-        if self._rounds < ROUNDS:
+        if self._rounds < (ROUNDS if self._answers else SILENT_ROUNDS):
             self._probe(now)
             return False
         if self._answers and sum(self._answers.values()) >= HEALTHY_RATIO * ROUNDS * len(self._answers):
@@ -93,8 +99,9 @@ class RejoinCheck:
         self._rounds = 0
         self._answers.clear()
         self._asked.clear()
-        self.due = now + self._pause
-        self._pause = min(2 * self._pause, 10 * self._settings.probe_interval)
+        longest = LONGEST_PAUSE * self._settings.probe_interval
+        self.due = now + backoff(min(self._pause, longest), self._failures, longest)
+        self._failures += 1
         return False
 
     def _probe(self, now: float) -> None:
@@ -109,7 +116,8 @@ class RejoinCheck:
             self._asked[self._sequence] = target
             self._context.probe_address(target, self._sequence)
         timeout = self._settings.probe_timeout
-        self.due = now + (timeout if self._rounds == ROUNDS else timeout / 2)
+        is_last = self._rounds == (ROUNDS if self._answers else SILENT_ROUNDS)
+        self.due = now + (timeout if is_last else timeout / 2)
 
     def _failure_reason(self) -> str:
         """Describe why the last check failed."""

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import islice
 from math import inf
 
 from rapid.consensus.quorum import classic_quorum
+from rapid.detection.backoff import backoff
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.drift import at_least_there
@@ -18,6 +20,9 @@ ASK_AGAIN_AFTER = 0.05
 FRESH = 0.35
 """The fraction of a lease for which grants are reused for later requests. It exceeds half the renewal period,
 so a member that is out of phase gets one shorter lease and then renews with the rest."""
+WINDOW = 32
+"""The most members that are queried for their releases at once. Each answer lets the next query go, so the
+answers arrive no faster than the keeper handles them."""
 
 Sends = list[tuple[Endpoint, LeaseQuery | Lease]]
 """Messages with their recipients, which may include this member."""
@@ -58,8 +63,13 @@ class LeaseKeeper:
         self._not_asked: tuple[Endpoint, ...] = ()
         self._silent: dict[Endpoint, None] = {}
         """The members that have not answered the latest query."""
-        self._pause = 0.0
-        """The seconds before the query is repeated to the silent members."""
+        self._repeats = 0
+        """How often the latest query was repeated to the silent members."""
+        self._queued: dict[Endpoint, None] = {}
+        """The members that are queried as soon as the window has room."""
+        self._in_window: set[Endpoint] = set()
+        self._has_progress = False
+        """Whether a member has answered since the last timeout."""
         self._grants = 0
         self._granted_at = -inf
         """When the voters were asked for the newest lease that a majority has granted."""
@@ -77,7 +87,10 @@ class LeaseKeeper:
             self._waiting[sender] = None
             return self._ask(now)
         # the sender may have lacked this version when it was queried
-        again = self._queries([sender] if sender in self._unreleased and sender in self._silent else ())
+        is_missing = sender in self._unreleased and sender in self._silent
+        if is_missing and not self._queued:
+            self._in_window.discard(sender)
+        again = self._paced([sender] if is_missing else ())
         if self._granted_at >= fresh:
             return [*again, self._answer(sender)]
         self._waiting[sender] = None
@@ -87,6 +100,10 @@ class LeaseKeeper:
         """Handle the answer of a member, which may contain a request of its own."""
         sends = self._on_installed(grant.sender)
         self._silent.pop(grant.sender, None)
+        self._queued.pop(grant.sender, None)
+        self._in_window.discard(grant.sender)
+        self._has_progress = True
+        sends += self._paced(())
         index = self._configuration.voter_index(grant.sender)
         if grant.granted and grant.number == self._number and index is not None:
             self._grants |= 1 << index
@@ -109,24 +126,42 @@ class LeaseKeeper:
         others, self._not_asked = self._not_asked, ()
         again = [endpoint for endpoint in self._unreleased if endpoint in self._silent]
         if again:
-            self._pause *= 2
-            self.due = now + self._pause
-        return self._queries([*(others if self._waiting else ()), *again]) + self._settle(now)
+            self._repeats += 1
+            self.due = now + backoff(ASK_AGAIN_AFTER * self._duration, self._repeats, inf)
+        self._expire_window()
+        return self._queries(others if self._waiting else ()) + self._paced(again) + self._settle(now)
 
     def _ask(self, now: float) -> Sends:
         """Start a new round of queries to a majority of the voters and to all members that have not
         released."""
         self._number += 1
         self._asked_at, self._grants = now, 0
-        self._pause = ASK_AGAIN_AFTER * self._duration
-        self.due = now + self._pause
+        self._repeats, self.due = 0, now + ASK_AGAIN_AFTER * self._duration
         first = classic_quorum(len(self._voters)) + SPARE
         # a keeper without a vote only stands in, and many may do so at once while the voters are silent
         releasers = self._unreleased if self._configuration.votes(self._me) else ()
-        asked = dict.fromkeys((*self._voters[:first], *releasers))
+        voters = dict.fromkeys(self._voters[:first])
+        self._silent = dict.fromkeys((*voters, *releasers))
+        self._expire_window()
+        sends = self._queries(voters) + self._paced(one for one in releasers if one not in voters)
+        asked = {endpoint for endpoint, _ in sends}
         self._not_asked = tuple(voter for voter in self._voters[first:] if voter not in asked)
-        self._silent = asked
-        return self._queries(asked)
+        return sends
+
+    def _expire_window(self) -> None:
+        """Give up on the unanswered queries, unless answers still arrive and make room for waiting ones."""
+        if not (self._has_progress and self._queued):
+            self._in_window.clear()
+        self._has_progress = False
+
+    def _paced(self, endpoints: Iterable[Endpoint]) -> Sends:
+        """Queue queries for these members, and return those that the window has room for."""
+        self._queued.update((one, None) for one in endpoints if one not in self._in_window)
+        ready = list(islice(self._queued, WINDOW - len(self._in_window)))
+        for endpoint in ready:
+            del self._queued[endpoint]
+        self._in_window.update(ready)
+        return self._queries(ready)
 
     def _queries(self, endpoints: Iterable[Endpoint]) -> Sends:
         mine = self._configuration

@@ -8,11 +8,13 @@ from itertools import chain, zip_longest
 from math import inf
 from random import Random
 
+from rapid.detection.backoff import backoff
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import RECOVERY_LEVEL, ClusterId, Endpoint
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.durations import Durations
+from rapid.protocol.lease.keeper import WINDOW
 from rapid.protocol.messages import Lease, LeaseRequest
 
 RENEW_AFTER = 0.72
@@ -25,10 +27,11 @@ EARLIER = 0.1
 FORGET = 0.9
 """The factor by which the remembered slowest answer decays with each new one."""
 RETRY_AFTER = 0.1
-"""The fraction of a lease after which another keeper is asked. It doubles each time, up to a whole lease,
-because each further keeper adds load to voters that are already slow."""
-DOUBLINGS = 4
-"""The number of doublings after which the pause exceeds a lease."""
+"""The fraction of a lease after which another keeper is asked, or twice the slowest recent answer. It backs
+off up to a whole lease, because each further keeper adds load to voters that are already slow."""
+FIRST_SPREAD = 0.25
+"""The fraction of a lease over which the members of a large cluster spread their first requests in an epoch.
+Most are queried by the keeper before, and send their request with the answer."""
 SAME_KEEPER = 4
 """Renewals after which a member returns to the keeper that all others use."""
 NUMBER_BITS = 48
@@ -82,9 +85,12 @@ class OwnLease:
         self._keepers, self._keeper = (), 0
         self._sent.clear()
         self._unanswered = 0
-        self.due = now if self.used else inf
         self._durations.follow(configuration, now)
         self.duration = self._durations.held
+        wait = 0.0
+        if self.used and configuration.size > WINDOW and configuration.first_voter != self._me:
+            wait = FIRST_SPREAD * self.duration * self._rng.random()
+        self.due = max(now, min(self.due, now + wait)) if self.used else inf
         if cut is None or not all(removal.left for removal in cut.removed):
             self._removed_at = now
         # a longer lease that is announced now may have been a former member's, too
@@ -155,13 +161,14 @@ class OwnLease:
         self._sent[number] = now
         while len(self._sent) > REQUESTS:
             del self._sent[next(iter(self._sent))]
-        pause = RETRY_AFTER * 2 ** min(self._unanswered - 1, DOUBLINGS)
-        self.due = now + min(1.0, pause) * self.duration
+        first = min(max(RETRY_AFTER * self.duration, 2 * self._slowest), self.duration)
+        self.due = now + backoff(first, self._unanswered - 1, self.duration)
         return number
 
     def is_due_soon(self, now: float) -> bool:
         """Return whether an answer to a keeper should contain a request, because one is due about now."""
-        return now >= self.due - SPREAD * self.duration
+        is_first = not self._sent and self.due < now + FIRST_SPREAD * self.duration
+        return is_first or now >= self.due - SPREAD * self.duration
 
     def postpone(self, now: float) -> None:
         """Skip this renewal, and check again after one lease."""
@@ -181,7 +188,7 @@ class OwnLease:
             self._renewals += 1
             mine = self._configuration
             self._stand_in = None if mine is None or mine.votes(lease.sender) else lease.sender
-            if self._renewals % SAME_KEEPER == 0 and self._stand_in is None:
+            if self._renewals % SAME_KEEPER == 0:
                 # all members use the same keeper, if they can, so that the voters are asked once for all
                 self._keeper = 0
             renew = RENEW_AFTER + SPREAD * self._rng.random()

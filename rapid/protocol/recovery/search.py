@@ -34,6 +34,8 @@ class Search:
         self._straggler_at = inf
         self._contacts: dict[Endpoint, float] = {}
         """A member of each rival, with the time until which it is probed like a seed."""
+        self._evicted: dict[Endpoint, float] = {}
+        """The seeds that answer as evicted processes of this cluster, and until when that counts."""
         self._looked_up_at = -inf
         self.due = inf
 
@@ -47,6 +49,11 @@ class Search:
         """Probe the addresses that a lookup has just added."""
         self._probe([target for target in self._targets(now) if target not in before])
         self.schedule(now)
+
+    def on_evicted(self, peer: Endpoint, now: float) -> None:
+        """Record that an evicted process has answered. It knows this cluster, and may be overloaded."""
+        if peer in self._context.seeds:
+            self._evicted[peer] = now + 2 * self._slow_pause()
 
     def close(self) -> None:
         self.due = inf
@@ -96,6 +103,7 @@ class Search:
         context, mine = self._context, self._context.configuration
         assert mine is not None, "only a member searches"
         self._contacts = {contact: until for contact, until in self._contacts.items() if now < until}
+        self._evicted = {seed: until for seed, until in self._evicted.items() if now < until}
         seeds = (seed for seed in context.seeds if context.quorum_lost or seed not in mine)
         return [address for address in dict.fromkeys((*seeds, *self._contacts)) if address != context.me]
 
@@ -106,7 +114,8 @@ class Search:
             return inf
         settings, index = context.settings, mine.index(context.me)
         is_scout = index is not None and index < SCOUTS
-        if targets and (is_scout or context.me not in mine):
+        is_missing = any(context.lease.used or target not in self._evicted for target in targets)
+        if is_missing and (is_scout or context.me not in mine):
             shared = settings.probe_timeout * max(1.0, mine.size / PROBES_PER_TIMEOUT)
             return min(shared, settings.probe_interval) * (0.5 + context.rng.random() / 2)
         if is_scout and context.lease.used:

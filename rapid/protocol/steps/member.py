@@ -80,6 +80,8 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
     state.epoch.on_ack(ack.sender, ack.node_id, now)
     if elsewhere is not None or not ack.size:
         state.epoch.on_outsider_ack(ack.sender, ack.node_id, ack.sequence, now)
+    if not ack.size and ack.cluster_id == state.configuration.cluster_id and not parts.context.quorum_lost:
+        parts.search.on_evicted(ack.sender, now)
     if compare(parts, state, ack, None, now):
         state.epoch.gossip.trust(ack.sender, now)
         state.epoch.on_member_ack(ack.sender, ack.quorum_lost, now)

@@ -18,6 +18,7 @@ from rapid.simulation.random_worlds.merging import MERGING, Merging
 from rapid.simulation.random_worlds.mistaken import MISTAKEN, Mistaken
 from rapid.simulation.random_worlds.one_faulty import ONE_FAULTY, ONE_FAULTY_EXTRAS, OldFaults, OneFaulty
 from rapid.simulation.random_worlds.outcome import Outcome
+from rapid.simulation.random_worlds.overloaded import OVERLOADED, Overloaded
 from rapid.simulation.random_worlds.owning import OWNING, Owning
 from rapid.simulation.random_worlds.power_loss import CHANGES, POWER_LOSS, PowerLoss
 from rapid.simulation.random_worlds.random_faults import FAULTS, PATHS, RandomFaults, Reduced
@@ -58,6 +59,7 @@ KIND_BY_REMAINDER: dict[int, type[RandomWorld]] = {
     28: WritingPowerLoss,
     38: WritingForcing,
     26: Crowds,
+    23: Overloaded,
 }
 """The kind of world by the seed modulo 40. All other seeds give :class:`RandomFaults`."""
 ALL_FAULTS = (
@@ -81,6 +83,7 @@ ALL_FAULTS = (
     *RESEEDING,
     *DURABLE_VOTERS,
     *CROWDS,
+    *OVERLOADED,
 )
 """The names of all faults in all kinds of worlds."""
 

@@ -217,12 +217,12 @@ def test_a_report_is_withdrawn_after_a_few_answers_in_a_row_or_its_lifetime(
     alone = Alone()
     links = alone.context.links
     links.watch((), [at(1)])
-    links.record(at(1), answered=False)
+    links.record(at(1), 0.0, answered=False)
     alone.report(1, 0.0)
     alone.run(2.0)
     for _ in range(answers):
         alone.epoch.on_ack(at(1), alone.member(1).node_id, after - 1.0)
-        links.record(at(1), answered=True)
+        links.record(at(1), 0.0, answered=True)
     assert alone.stats["reports_withdrawn"] == 0, "one answer, or one second, is missing"
     alone.epoch.on_ack(at(1), alone.member(1).node_id, after)
     alone.run(after + 1.0)

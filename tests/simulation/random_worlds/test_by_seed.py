@@ -20,6 +20,7 @@ from rapid.simulation.random_worlds.left_behind import LeftBehind
 from rapid.simulation.random_worlds.merging import Merging
 from rapid.simulation.random_worlds.mistaken import Mistaken
 from rapid.simulation.random_worlds.one_faulty import OldFaults, OneFaulty
+from rapid.simulation.random_worlds.overloaded import Overloaded
 from rapid.simulation.random_worlds.owning import Owning
 from rapid.simulation.random_worlds.power_loss import PowerLoss
 from rapid.simulation.random_worlds.random_faults import RandomFaults, Reduced
@@ -52,6 +53,7 @@ KINDS = [
     WritingPowerLoss,
     WritingForcing,
     Crowds,
+    Overloaded,
 ]
 BUDGET = 20
 """Worlds of a kind in which a planted bug must show."""

@@ -1,0 +1,71 @@
+"""Lets probes overtake the other messages of a busy member, so that a backlog looks like no failure."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Hashable
+
+from rapid.protocol.messages import GossipBatch, LeaseMessage, Message, Probe, ProbeAck
+
+SLICE = 64
+"""The messages besides probes after which the event loop gets a turn to read further probes."""
+LIMIT = 4096
+"""The most messages that wait. A further one is handled after all of them at once, which holds the senders
+back as if there were no inbox."""
+FEW_ALERTS = 16
+"""The most alerts in a batch that waits, so that the inbox holds little memory."""
+
+Received = tuple[Message, Hashable]
+
+
+class Inbox:
+    """Passes probes and their answers on at once, and all other messages in order, a slice per turn.
+
+    ``handle`` gets messages with their tokens. ``call_soon`` runs a function in the loop's next turn.
+    """
+
+    def __init__(
+        self, handle: Callable[[list[Received]], None], call_soon: Callable[[Callable[[], None]], object]
+    ) -> None:
+        self._handle = handle
+        self._call_soon = call_soon
+        self._waiting: deque[Received] = deque()
+        self._room = SLICE
+        """The messages that may still pass before the next turn. At 0 that turn is scheduled."""
+
+    def put(self, messages: list[Message], token: Hashable) -> None:
+        """Handle the messages of one frame, or queue them."""
+        ready: list[Received] = []
+        for message in messages:
+            if isinstance(message, Probe | ProbeAck):
+                ready.append((message, token))
+            elif self._room:
+                ready.append((message, token))
+                self._room -= 1
+                if not self._room:
+                    self._call_soon(self._continue)
+            elif len(self._waiting) < LIMIT and _is_small(message):
+                self._waiting.append((message, token))
+            else:
+                ready += (*self._waiting, (message, token))
+                self._waiting.clear()
+        if ready:
+            self._handle(ready)
+
+    def _continue(self) -> None:
+        ready = [self._waiting.popleft() for _ in range(min(len(self._waiting), SLICE))]
+        self._room = SLICE - len(ready)
+        if not self._room:
+            self._call_soon(self._continue)
+        if ready:
+            self._handle(ready)
+
+
+def _is_small(message: Message) -> bool:
+    """Return whether a message is of a kind that comes in bursts, and has no metadata or values."""
+    if not isinstance(message, GossipBatch):
+        return isinstance(message, LeaseMessage)
+    statements = len(message.prepares) + len(message.promises) + len(message.accepts) + len(message.votes)
+    if message.proposals or message.writes or len(message.alerts) + statements > FEW_ALERTS:
+        return False
+    return not any(alert.subject.metadata for alert in message.alerts)

@@ -1,0 +1,106 @@
+"""Load never grows with delay: repeated messages back off, and a new view causes no burst."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from rapid.detection import monitor
+from rapid.detection.backoff import backoff
+from rapid.protocol.lease import keeper, own_lease
+from rapid.protocol.messages import GossipBatch, Probe
+from rapid.protocol.outputs import Installed
+from rapid.simulation import World
+
+
+def cluster(size, voters=3):
+    world = World(1, trace_limit=0)
+    members = world.add_members(voters) + world.add_members(size - voters, votes=False)
+    world.start()
+    world.expect_agreement(60.0)
+    world.run(8.0)
+    return world, members
+
+
+def test_the_pause_doubles_up_to_its_limit() -> None:
+    assert [backoff(0.5, repeats, 3.0) for repeats in (-1, 0, 1, 2, 3, 10**9)] == [0.5, 0.5, 1, 2, 3, 3]
+    assert backoff(5.0, 4, 3.0) == 5.0, "a setting above the limit holds"
+
+
+def load_while_stalled():
+    """Return the messages for three stalled voters in 30 s, as a multiple of their idle load."""
+    world, members = cluster(40)
+    world.slow(members[:3], 1e-6)
+    world.run(30.0)
+    idle = world.counts["inputs_handled_slowly"]
+    world.pause(members[:3], 100.0)
+    world.update(members[3:], metadata={"wants": "a view"})
+    world.run(60.0)
+    before = world.counts["inputs_queued_in_pause"]
+    world.run(30.0)
+    return (world.counts["inputs_queued_in_pause"] - before) / idle
+
+
+def test_stalled_voters_get_about_their_idle_load() -> None:
+    assert load_while_stalled() < 1.8
+
+
+def test_the_check_finds_probes_that_do_not_back_off(monkeypatch) -> None:
+    monkeypatch.setattr(monitor, "BACKOFF_AFTER", 10**6)
+    assert load_while_stalled() > 1.8
+
+
+def test_a_member_without_a_vote_stops_asking_when_its_doubt_is_over() -> None:
+    world, members = cluster(10)
+    subject = next(one for one in world.newest.subjects(members[5]) if one not in members[:3])
+    world.black_hole(members[5], subject)
+    world.run(10.0)
+    world.heal()
+    world.run(40.0)
+    assert world.stats()["random_syncs"]
+    sent = Counter()
+    world.watch(lambda _, message: sent.update([type(message)]))
+    before = world.stats()["random_syncs"]
+    world.run(30.0)
+    assert sent[Probe]
+    assert not sent[GossipBatch]
+    assert world.stats()["random_syncs"] == before
+
+
+def crash_among_lease_holders():
+    """Return the longest queue of a slow voter after the crash of one of 100 members, and the world."""
+    world, members = cluster(100, voters=5)
+
+    def release(address, event):
+        if isinstance(event, Installed):
+            view, process = event.configuration, world.processes_of(address)[-1]
+            step = lambda node, now: node.release(view.cluster_id, view.version, now)  # noqa: E731
+            world.after(0.0, lambda: world.call(process, step))
+
+    world.subscribe(release)
+    for process in world.live:
+        world.call(process, lambda node, now: node.use_lease(True, now))
+    world.run(2.0)
+    world.slow(members[:5], 0.005)
+    world.run(4.0)
+    world.crash(members[-1])
+    longest = 0
+    for _ in range(80):
+        world.run(0.1)
+        longest = max(longest, *(len(process.queue) for process in world.live))
+    return longest, world
+
+
+def test_a_new_view_queues_less_than_a_message_per_member_at_the_keeper() -> None:
+    longest, world = crash_among_lease_holders()
+    assert longest < 110
+    assert world.agreed()
+    assert not world.stats()["Evicted"]
+
+
+@pytest.mark.verify
+def test_the_check_finds_a_keeper_that_queries_all_at_once(monkeypatch) -> None:
+    for module in (keeper, own_lease):
+        monkeypatch.setattr(module, "WINDOW", 10**6)
+    assert crash_among_lease_holders()[0] > 110
