@@ -139,7 +139,10 @@ class CutDetector:
         reports = self._subjects.get(process_of(alert))
         if up and same:
             return "joiner_is_member"
-        if not up and not same:
+        releases = (
+            alert.status is LEAVING and configuration.level >= LEVEL_0_3 and configuration.has_seat(subject)
+        )
+        if not (up or same or releases):
             return "about_non_member"
         if alert.status is UNREACHABLE:
             if alert.revision >= REVISIONS_LIMIT:
@@ -455,7 +458,7 @@ class CutDetector:
             return None
         cut = yield from Cut.in_steps(removed, joined.values(), updated.values(), writes)
         yield 2 * cut.size  # for the caller, who validates and stores the cut
-        return self._configuration.with_voter(cut, doubtful)
+        return self._configuration.with_voter(self._configuration.with_quorum(cut), doubtful)
 
     def _is_blocked(self) -> bool:
         """Return whether an unstable subject blocks the proposal.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
 from itertools import accumulate, chain, filterfalse
@@ -61,6 +61,7 @@ class Configuration:
 
     ``seats`` are voters with state files that have failed, the latest first. They are in no view and on no
     ring, but still vote: so any two of three such voters are a quorum, in whatever order they were stopped.
+    From ``LEVEL_0_3`` on, a cut releases a seat by removing it as if it had left.
     """
 
     def __init__(
@@ -298,6 +299,35 @@ class Configuration:
         """Count the voters that these removals remove as failed."""
         return sum(not removal.left and self.votes(removal.endpoint) for removal in removed)
 
+    def has_departing_voter(self, cut: Cut) -> bool:
+        """Return whether a voter leaves in this cut, or gives up its vote."""
+        departing = [removal.endpoint for removal in self._removed_members(cut) if removal.left]
+        departing += [member.endpoint for member in cut.updated if not member.votes]
+        return any(map(self.votes, departing))
+
+    def with_quorum(self, cut: Cut) -> Cut:
+        """Return the cut, changed so that a departing voter does not leave the quorum to seats.
+
+        The cut releases the oldest seats until the voting members are a majority. If it would create a seat,
+        the departures wait for the next cut instead.
+        """
+        if self.level < LEVEL_0_3 or not self.has_departing_voter(cut):
+            return cut
+        seats, voting = self._seats_after(cut), self._voting_members_after(cut)
+        if not seats or len(seats) < voting or not self._size_after(cut):
+            return cut
+        if not all(map(self.has_seat, seats)):
+            return Cut.of(removal for removal in cut.removed if not removal.left)
+        released = [Removal(seat.endpoint, seat.node_id, left=True) for seat in seats[max(0, voting - 1) :]]
+        return Cut.of((*cut.removed, *released), cut.joined, cut.updated, cut.writes)
+
+    def _removed_members(self, cut: Cut) -> Sequence[Removal]:
+        """Return the removals of a cut without those that release a seat."""
+        return [one for one in cut.removed if one.endpoint in self] if self.seats else cut.removed
+
+    def _size_after(self, cut: Cut) -> int:
+        return self.size - len(self._removed_members(cut)) + len(cut.joined)
+
     def with_voter(self, cut: Cut, doubtful: Container[Endpoint] = ()) -> Cut:
         """Return the cut, promoting one member to voter if the cut would leave none.
 
@@ -411,7 +441,8 @@ class Configuration:
         """Return the reason why this cut cannot be applied, or None."""
         gone = set()
         for removal in cut.removed:
-            member = self._by_endpoint.get(removal.endpoint)
+            may_be_seat = removal.left and self.level >= LEVEL_0_3
+            member = (self.participant if may_be_seat else self.member)(removal.endpoint)
             if member is None or member.node_id != removal.node_id or removal.endpoint in gone:
                 return f"{removal.endpoint} is not a member with node id {removal.node_id}"
             gone.add(removal.endpoint)
@@ -442,12 +473,12 @@ class Configuration:
         """Return a reason if the cut would leave members without a voter, or None."""
         if self.all_vote and not cut.updated and len(cut.removed) < self.size:
             return None  # a voter stays
-        size = self.size - len(cut.removed) + len(cut.joined)
         has_voter = self._voting_members_after(cut) or self._seats_after(cut)
-        return "no voter would be left" if size > 0 and not has_voter else None
+        return "no voter would be left" if self._size_after(cut) > 0 and not has_voter else None
 
     def _voting_members_after(self, cut: Cut) -> int:
-        changed = [removal.endpoint for removal in cut.removed] + [member.endpoint for member in cut.updated]
+        changed = [removal.endpoint for removal in self._removed_members(cut)]
+        changed += [member.endpoint for member in cut.updated]
         staying = self.size - self._non_voters - self.count_voters(changed)
         return staying + sum(member.votes for member in (*cut.joined, *cut.updated))
 
@@ -459,6 +490,7 @@ class Configuration:
         failed = (self.member(removal.endpoint) for removal in cut.removed if not removal.left)
         new = [_as_seat(one) for one in failed if one is not None and one.votes and is_durable(one)]
         taken = {member.endpoint for member in cut.joined}
+        taken.update(removal.endpoint for removal in cut.removed if removal.left)
         return tuple(seat for seat in (*new, *self.seats) if seat.endpoint not in taken)[:free]
 
     def apply(self, cut: Cut) -> Configuration:
@@ -476,8 +508,9 @@ class Configuration:
             raise ConfigurationError(f"version {self.version} of cluster {self.cluster_id}: {problem}")
         yield cut.size
         by_endpoint, non_voters = self._by_endpoint.copy(), self._non_voters
-        for removal in cut.removed:
-            non_voters -= not by_endpoint.pop(removal.endpoint).votes
+        removed = [removal.endpoint for removal in self._removed_members(cut)]
+        for endpoint in removed:
+            non_voters -= not by_endpoint.pop(endpoint).votes
         for member in cut.joined:
             by_endpoint[member.endpoint] = member
             non_voters += not member.votes
@@ -486,7 +519,6 @@ class Configuration:
             by_endpoint[member.endpoint] = member
         values, seats = self.values.apply(cut.writes), self._seats_after(cut)
         yield cut.size
-        removed = [removal.endpoint for removal in cut.removed]
         joined = [member.endpoint for member in cut.joined]
         if len(removed) + len(joined) > len(by_endpoint) // 2:  # sorting anew is faster
             rings = yield from make_rings(list(by_endpoint), self.k)

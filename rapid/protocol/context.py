@@ -70,7 +70,7 @@ class Context:
         self.restored_in: Configuration | None = None
         """The configuration of the state file. An earlier process may have worked under its token."""
         self.has_left = False
-        """Whether the application has asked to leave."""
+        """Whether this process has left for good, so that no other may resume from its state."""
         self.now: float = -inf
         """The time of the last input."""
         self.seeds: tuple[Endpoint, ...] = ()

@@ -20,6 +20,7 @@ from rapid.overlay.member import (
     ClusterId,
     Endpoint,
     Member,
+    is_durable,
 )
 from rapid.protocol.admission.join_handler import JoinHandler
 from rapid.protocol.catch_up import CatchUp
@@ -77,6 +78,8 @@ class Membership:
         self.forcing: Forcing | None = None
         self.seat: SeatReturn | None = None
         self._missing: VotersMissing | None = None
+        self._released: list[Member] = []
+        """The seats that an operator has released here, until a configuration lacks them."""
         self.epoch = epoch
         self.leave = leave
         self.timer = timer
@@ -221,6 +224,9 @@ class Membership:
         if now < (until := self._context.lease.until):
             self.announce_leave_at = until  # the application may still do exclusive work
             return
+        if self.configuration.level < LEVEL_0_3:
+            # older members would accept this request in any later version, when a successor may hold a lease
+            self._context.has_left = True
         self.leave.announce(self.configuration, self._context.node_id)
         self.announce_leave_at = now + self._context.settings.join_attempt_timeout
         self._report_own(Status.LEAVING, self._context.member, now)
@@ -244,6 +250,14 @@ class Membership:
         assert self.update is not None, "it was started"
         self.update.ask(self.configuration, now)
         self._report_own(Status.UPDATED, self.update.wanted, now)
+
+    def release_seats(self, seats: Sequence[Member], now: float) -> None:
+        """Report these seats as leaving, in each epoch until they are gone or their voters have returned."""
+        mine = self.configuration
+        self._released = [seat for seat in (*self._released, *seats) if mine.has_seat(seat)]
+        if mine.level >= LEVEL_0_3 and self.epoch.votes:
+            for seat in self._released:
+                self.epoch.alert(seat, Status.LEAVING, (1 << mine.k) - 1, now)
 
     def _report_own(self, status: Status, subject: Member, now: float) -> None:
         """Report this member's own wish, where it is the only voter."""
@@ -272,6 +286,7 @@ class Membership:
         if self.forcing is not None and not self.forcing.installed(mine, now):
             self.forcing = None
         self.start_update(now)
+        self.release_seats((), now)
         early, self._early_wishes = self._early_wishes, deque(maxlen=EARLY_WISHES_LIMIT)
         for wish in early:
             if isinstance(wish, Leaving):
@@ -355,7 +370,9 @@ class Membership:
             self._early_wishes.append(leaving)
         else:
             rings = self.rings_of_wish(leaving.sender)
-            if rings:
+            # a process that has resumed from the leaver's state file may hold a lease on a later version
+            is_stale = leaving.version < mine.version and is_durable(member)
+            if rings and not is_stale:
                 self.epoch.alert(member, Status.LEAVING, rings, now)
             if leaving.version < mine.version:  # a joiner that has given up may not know that it was admitted
                 admitted = Admitted(context.me, mine.cluster_id, mine.version)

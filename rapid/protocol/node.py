@@ -13,6 +13,7 @@ from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import (
+    LEVEL_0_3,
     VOTERS_LEVEL,
     ClusterId,
     Endpoint,
@@ -243,6 +244,29 @@ class Node:
         self._context.update(metadata, votes)
         if isinstance(self._parts.state, Membership):
             self._parts.state.start_update(now)
+        settle(self._parts, now)
+
+    def release_seat(self, endpoint: Endpoint, now: float) -> None:
+        """Ask the voters to drop the seat of a voter that will not return.
+
+        Raises :class:`StateError` unless there is such a seat, and this is a voting member with a quorum.
+        """
+        self._context.now = now
+        state, me = self._parts.state, self._context.me
+        if not isinstance(state, Membership) or me not in (mine := state.configuration):
+            raise StateError(f"{me} is not a member of a cluster: release the seat at a voter that is")
+        seats = [seat for seat in mine.seats if seat.endpoint == endpoint]
+        if not seats:
+            known = ", ".join(str(seat.endpoint) for seat in mine.seats) or "none"
+            raise StateError(f"{endpoint} has no seat; stopped voters with a seat: {known}")
+        if not mine.votes(me):
+            voters = ", ".join(str(voter) for voter in mine.voters if voter in mine)
+            raise StateError(f"{me} does not vote: release the seat at one of {voters}")
+        if mine.level < LEVEL_0_3:
+            raise StateError("some members run a version that cannot release a seat: upgrade them first")
+        if self._context.quorum_lost:
+            raise StateError("releasing a seat needs a quorum: start a stopped voter, or force a new cluster")
+        state.release_seats(seats, now)
         settle(self._parts, now)
 
     def write(self, write: Value, expected: Value | None, now: float) -> None:

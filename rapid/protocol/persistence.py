@@ -12,8 +12,8 @@ from rapid.protocol.states import New
 class Persistence:
     """Compares the durable state with the one that was output last.
 
-    The state names the cluster until the application leaves it. Outside a cluster it has the node id under
-    which the process asks for admission: the cluster may admit that id and need its vote after a restart.
+    The state names the cluster until a leave is agreed. Outside a cluster it has the node id under which
+    the process asks for admission: the cluster may admit that id and need its vote after a restart.
     """
 
     def __init__(self, context: Context) -> None:

@@ -378,6 +378,7 @@ def on_removed(parts: Parts, state: Membership, without_me: Configuration, now: 
     """Handle a configuration without this member: it has left, moved to another cluster, or was evicted."""
     context = parts.context
     if state.leave is not None:
+        context.has_left = True
         stop(parts, now)
         state.leave.decided(without_me, now)
         parts.state = Departing(state.leave)
@@ -414,10 +415,11 @@ def next_rejoin_pause(parts: Parts, now: float) -> float:
 
 def leave(parts: Parts, now: float) -> None:
     """Ask for this member's removal. A joiner first waits for a pending admission."""
-    parts.context.has_left = True
     if isinstance(parts.state, Membership) and parts.state.has_arrived:
         complete_move(parts, parts.state, now)
     state = parts.state
+    # the others may need a member's vote until they have agreed, even from its next process
+    parts.context.has_left = not isinstance(state, Membership)
     if isinstance(state, Membership):
         if state.move is not None:
             state.move.attempt.withdraw(now, waits=False)
@@ -464,6 +466,7 @@ def stop(parts: Parts, now: float) -> None:
 
 def close(parts: Parts, event: Event, now: float) -> None:
     """Close the node for good."""
+    parts.context.has_left |= isinstance(event, Left) and event.agreed
     stop(parts, now)
     parts.state = Closed()
     parts.context.outbox.notify(event)

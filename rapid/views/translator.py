@@ -66,7 +66,8 @@ class ChangeTranslator:
         if event.skipped:
             return ViewGap(view, event.skipped)
         if event.cut is not None:
-            removed = (_as_known(removal, self._configuration) for removal in event.cut.removed)
+            last = self._configuration  # a released seat was in no view
+            removed = (_as_known(removal, last) for removal in event.cut.removed if removal.endpoint in last)
             joined, updated = _unmark_all(event.cut.joined), _unmark_all(event.cut.updated)
             return ViewChange(view, joined, tuple(removed), updated)
         # the whole of the very next view came, and not the cut that led to it

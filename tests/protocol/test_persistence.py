@@ -52,8 +52,9 @@ def test_each_view_promise_and_vote_is_saved_once():
         assert saved(process) == [first, voted, voted._replace(promised=Rank(2, 1))]
 
 
-def test_only_leaving_discards_the_state():
+def test_beside_an_older_release_a_request_to_leave_discards_the_state():
     process = member(durable=True)
+    assert view(process.node).level < 4
     saved(process)
     process.node.leave(1.0)
     assert saved(process)[1:] == [None]

@@ -23,6 +23,7 @@ from rapid.protocol.epoch import audience
 from rapid.protocol.epoch.agreement import Agreement
 from rapid.protocol.epoch.alert_batch import AlertBatch
 from rapid.protocol.epoch.convergecast import Convergecast
+from rapid.protocol.epoch.departures import Departures
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.epoch.own_reports import OwnReports
 from rapid.protocol.epoch.quorum_check import QuorumCheck
@@ -113,6 +114,7 @@ class Epoch:
         self._reinforcement = Reinforcement(
             self.detector, settings.reinforcement_timeout, context.stats, is_noisy
         )
+        self._departures = Departures(configuration, me, settings)
         self._quorum_check = QuorumCheck(context, configuration)
         surveys = self.votes and (configuration.voter_index(me) or 0) < WITNESSES
         if configuration.all_vote and configuration.size > WITNESSES:
@@ -164,29 +166,22 @@ class Epoch:
         """When to call :meth:`wake`."""
         if self._backlog:
             return self._step_at
-        # read twice for each input, so comparisons replace the slower min()
-        due, gossip = self.batch.due, self.gossip.due
-        if gossip < due:
-            due = gossip
-        if (agreement := self.agreement.due) < due:
-            due = agreement
-        if (quorum := self._quorum_check.due) < due:
-            due = quorum
-        if (reinforcement := self._reinforcement.due) < due:
-            due = reinforcement
-        if self._survey is not None and self._survey.due < due:
-            due = self._survey.due
-        if self._convergecast is not None and self._convergecast.due < due:
-            due = self._convergecast.due
-        if self._propose_at < due:
-            due = self._propose_at
-        if self._step_at < due:
-            due = self._step_at
-        if self._offer_at < due:
-            due = self._offer_at
-        if self._hurry_at < due:
-            due = self._hurry_at
-        return self._expire_joiners_at if self._expire_joiners_at < due else due
+        survey, tree = self._survey, self._convergecast
+        return min(
+            self.batch.due,
+            self.gossip.due,
+            self.agreement.due,
+            self._quorum_check.due,
+            self._reinforcement.due,
+            self._departures.due,
+            inf if survey is None else survey.due,
+            inf if tree is None else tree.due,
+            self._propose_at,
+            self._step_at,
+            self._offer_at,
+            self._hurry_at,
+            self._expire_joiners_at,
+        )
 
     @property
     def decided(self) -> Cut | None:
@@ -329,8 +324,9 @@ class Epoch:
             self._add_write(write, source, now)
         if self.agreement.receive(batch, now):
             self._quorum_check.classic_round(now)
+        is_awaited = self._departures.heard(source)
         # most batches have nothing new
-        if self.gossip.count != count or self.agreement.instance.pending_messages:
+        if is_awaited or self.gossip.count != count or self.agreement.instance.pending_messages:
             self.agreement.respond(now)
             self._evaluate(now)
 
@@ -356,6 +352,8 @@ class Epoch:
 
         A non-voter learns from these whether the voters have their quorum.
         """
+        if self._departures.heard(peer):
+            self._evaluate(now)
         if self._quorum_check.awaits_majority:
             # count the answer even if it reports a lost quorum: the peer may have restarted too
             self._quorum_check.heard(peer, now)
@@ -431,6 +429,8 @@ class Epoch:
         elif (new := self.detector.add(alert)) is not None:
             self.gossip.append(new, source, now)
             self._resent, self._resend_at = 0, -inf
+            if new.status in (Status.LEAVING, Status.UPDATED):
+                self._departures.requested()
             self._await_routine_changes(now)
             if source is not None and new.status in (Status.DOWN, Status.WITHDRAWN):
                 observers = self.configuration.observers(new.subject.endpoint)
@@ -525,7 +525,9 @@ class Epoch:
         if proposal is None and now >= self._crowded_after and self.detector.is_crowded:
             proposal = Cut.of()
         self._stats["implicit_alerts"] += self.detector.implicit - inferred
-        if proposal is not None:
+        # once another voter has proposed, waiting could only fail the fast round
+        waits = self._is_current and proposal is not None and proposal.digest not in self.agreement.proposals
+        if self._departures.permit(proposal if waits else None, now) and proposal is not None:
             self._hurry_at = inf
             self._stats["epoch_resets_proposed"] += proposal.size == 0
             self._quorum_check.proposed(now)
@@ -596,7 +598,7 @@ class Epoch:
 
     def _run_quorum_check(self, now: float) -> None:
         """Run the quorum check's due steps: probe sampled voters, and sync with a random one."""
-        sample = self._quorum_check.draw_sample(now)
+        sample = (*self._quorum_check.draw_sample(now), *self._departures.wake(now))
         for endpoint in (*sample, *self._quorum_check.draw_failing(self.detector, now)):
             voter = self.configuration.participant(endpoint)
             assert voter is not None, "voters are members"

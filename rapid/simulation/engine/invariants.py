@@ -249,7 +249,8 @@ class Invariants:
         """Apply the cut member by member, in the simplest way, and require that the view is the result."""
         members = {member.endpoint: member for member in parent.members}
         for removal in cut.removed:
-            gone = members.pop(removal.endpoint, None)
+            seat = parent.participant(removal.endpoint) if removal.left and parent.level >= 4 else None
+            gone = members.pop(removal.endpoint, seat)
             if gone is None or gone.node_id != removal.node_id:
                 self._fail(
                     "I7", f"{process} removes {removal.endpoint}, which is not a member by that node id"
