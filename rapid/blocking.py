@@ -142,6 +142,10 @@ class Cluster:
         """As :meth:`rapid.Cluster.update`."""
         return self._run(lambda: self._cluster.update(metadata=metadata, votes=votes, timeout=timeout))
 
+    def release_seat(self, endpoint: str | Endpoint, *, timeout: Duration | None = None) -> View:
+        """As :meth:`rapid.Cluster.release_seat`."""
+        return self._run(lambda: self._cluster.release_seat(endpoint, timeout=timeout))
+
     def force_new_cluster(self) -> View:
         """As :meth:`rapid.Cluster.force_new_cluster`."""
         return self._run(self._cluster.force_new_cluster)

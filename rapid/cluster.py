@@ -425,6 +425,40 @@ class Cluster:
             problem = f"timed out after {timeout} s waiting for an agreement on the update; it may still come"
             raise WaitTimeout(problem) from error
 
+    async def release_seat(
+        self,
+        endpoint: str | Endpoint,
+        *,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as in update()
+    ) -> View:
+        """Stop counting a stopped voter for the quorum.
+
+        A voter with ``state`` keeps a seat while fewer than three others vote. Release it if the voter will
+        not return; if it does after all, it joins as a new member. Call this on a voter.
+
+        Args:
+            endpoint: The address of the stopped voter.
+            timeout: Seconds to wait; None for ever. The member goes on asking afterwards.
+
+        Returns:
+            A view without the seat.
+
+        Raises:
+            EndpointError: The address is not valid.
+            StateError: There is no such seat, this member does not vote or has no quorum, or some members run
+                version 0.2.0 or older. Also when the voter has returned meanwhile.
+            WaitTimeout: The voters have not agreed in time.
+        """
+        seat, timeout, run = as_endpoint(endpoint), to_seconds("timeout", timeout), self._require_member()
+        before = self.view.version
+        await asyncio.wrap_future(run.release_seat(seat))
+        view = await self.wait_for(
+            predicate=lambda view: view.version > before and not run.has_seat(seat), timeout=timeout
+        )
+        if seat in view:
+            raise StateError(f"{seat} has returned, and is a member again")
+        return view
+
     async def force_new_cluster(self) -> View:
         """Continue as a new cluster with the members that this one reaches.
 

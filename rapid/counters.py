@@ -27,6 +27,7 @@ COUNTERS: Final[dict[str, str]] = {
     "implicit_alerts": "Alerts that this member inferred because observer and subject are both unstable.",
     "reinforcements": "Subjects that were unstable for so long that this member reported them as well.",
     "reports_withdrawn": "Alerts that this member withdrew because the subject answers again.",
+    "network_degradations": "Times that most subjects of this member began to answer late.",
     "objections": "Unstable subjects that this member did not echo, because noise explains their reports.",
     "unstable_subjects_dismissed": "Unstable subjects that stay, because of objections or a noisy network.",
     "reports_suppressed": "Subjects whose reports are ignored until more observers, or trusted ones, agree.",

@@ -53,7 +53,7 @@ def test_the_blocking_cluster_has_the_signatures_of_the_asynchronous_one() -> No
 
     assert public(blocking.Cluster) == public(rapid.Cluster) - {"lease_client"}
     # of what they return and take, only the waiting differs
-    for name in ("start", "leave", "close", "update", "force_new_cluster", "wait_for"):
+    for name in ("start", "leave", "close", "update", "release_seat", "force_new_cluster", "wait_for"):
         ours, theirs = getattr(blocking.Cluster, name), getattr(rapid.Cluster, name)
         assert inspect.signature(ours) == inspect.signature(theirs)
     assert rapid.blocking is blocking

@@ -70,6 +70,7 @@ class AgentControl(Protocol):
     async def schedules(self) -> tuple[ScheduleStatus, ...]: ...
     async def change_schedule(self, name: str, *, delete: bool) -> None: ...
     async def leave(self) -> None: ...
+    async def release_seat(self, endpoint: Endpoint) -> None: ...
     async def force_new_cluster(self) -> View: ...
 
 
@@ -121,6 +122,7 @@ class Admin:
                 Route("/schedules/reset", self.change_schedule, methods=["POST"]),
                 Route("/schedules/delete", self.change_schedule, methods=["POST"]),
                 Route("/leave", self.leave, methods=["POST"]),
+                Route("/release-seat", self.release_seat, methods=["POST"]),
                 Route("/force-new-cluster", self.force_new_cluster, methods=["POST"]),
             ],
             middleware=[Middleware(Guarded, guard=self._guard)],
@@ -283,6 +285,25 @@ class Admin:
         except StateError as problem_of_state:
             return _error_response(409, str(problem_of_state))
         return JSONResponse({"left": True, "endpoint": endpoint})
+
+    async def release_seat(self, request: Request) -> Response:
+        if (problem := self._guard.problem(request)) is not None:
+            return _error_response(*problem)
+        try:
+            body = await request.json()
+        except (ClientDisconnect, ValueError, RecursionError):
+            body = None
+        if not isinstance(body, dict) or body.keys() != {"endpoint"} or not isinstance(body["endpoint"], str):
+            return _error_response(400, 'expected an object with the "endpoint" of a stopped voter')
+        try:
+            await self._member.release_seat(Endpoint.parse(body["endpoint"]))
+        except EndpointError as invalid:
+            return _error_response(400, str(invalid))
+        except StateError as refusal:
+            return _error_response(409, str(refusal))
+        except WaitTimeout as timeout:
+            return _error_response(504, str(timeout))
+        return JSONResponse({"released": True, "endpoint": body["endpoint"]})
 
     async def force_new_cluster(self, request: Request) -> Response:
         if (problem := self._guard.problem(request)) is not None:

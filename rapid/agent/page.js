@@ -262,6 +262,10 @@ function drawHealth(failed) {
     [word, kind, advice] = ["Second cluster", "bad", `${capital(health.reason)}. Work resumes when these members have moved`
       + " there, or the other cluster is gone."];
   }
+  if (view.state === "healthy" && health.network_degraded && !health.outranked_by) {
+    [word, kind, advice] = ["Network degraded", "wait", "Most members that this one probes answer late, so failures are detected later."
+      + " Look for packet loss or overloaded hosts."];
+  }
   if (!answered) [word, kind, advice] = ["Connecting", "wait", ""];
   if (connected === false) {
     [word, kind, advice] = ["No connection", "bad", "The agent does not answer, and this is its last known view. Check that it"
@@ -632,9 +636,9 @@ function drawHistory() {
   newest = added.at(-1).t;
   for (const change of added) {
     // a run of routine views shares one row
-    const first = isRoutine(change) ? list.firstChild?.firstRoutine : undefined;
-    if (first !== undefined) list.firstChild.remove();
-    list.prepend(isRoutine(change) ? routineItem(change, first ?? change.version) : historyItem(change));
+    const run = isRoutine(change) ? list.firstChild?.run : undefined;
+    if (run) list.firstChild.remove();
+    list.prepend(isRoutine(change) ? routineItem(change, run ?? { first: change.version, written: new Map() }) : historyItem(change));
   }
   while (list.children.length > CHANGES) list.lastChild.remove();
 }
@@ -642,15 +646,26 @@ function drawHistory() {
 const isRoutine = change => Boolean(change.view) && change.skipped === undefined
   && !Object.values(partsOf(change)).some(endpoints => endpoints.length);
 
-function routineItem(change, first) {
-  const item = historyItem(change);
-  if (first !== change.version) item.querySelector("strong").textContent = `Views ${first} to ${change.version}`;
-  item.lastChild.replaceWith(element("p", "quiet", "No member changed: ticks of schedules, placement plans or epoch resets."));
-  item.firstRoutine = first;
+function routineItem(change, run) {
+  const item = historyItem({ ...change, written: [] });
+  if (run.first !== change.version) item.querySelector("strong").textContent = `Views ${run.first} to ${change.version}`;
+  for (const name of change.written ?? []) run.written.set(name, (run.written.get(name) ?? 0) + 1);
+  const what = run.written.size ? `wrote ${valueNames(run.written)}` : "an epoch reset, or a restarted member";
+  item.lastChild.replaceWith(element("p", "quiet", `No member changed: ${what}.`));
+  item.run = run;
   return item;
 }
 
-const partsOf = change => ({ joined: change.joined, failed: failedIn(change), left: change.left, updated: change.updated });
+// the names of schedules and plans, each with how often it was written
+function valueNames(counts) {
+  const names = [...counts].slice(0, NAMED).map(([name, count]) => count > 1 ? `${JSON.stringify(name)} ×${count}` : JSON.stringify(name));
+  return names.join(", ") + (counts.size > NAMED ? ` and ${counts.size - NAMED} more` : "");
+}
+
+const partsOf = change => ({ joined: change.joined, failed: failedIn(change), left: change.left,
+  updated: change.updated.filter(endpoint => !change.offered?.includes(endpoint)), "changed blocks": change.offered ?? [] });
+
+const classOf = word => word === "changed blocks" ? "updated" : word;
 
 function sentence(change) {
   if (!change.view) return `${capital(change.event)}.`;
@@ -668,8 +683,9 @@ function historyItem(change) {
   }
   const parts = Object.entries(partsOf(change)).filter(([, endpoints]) => endpoints.length);
   const skipped = change.skipped ? `, after ${plural(change.skipped, "view")} that this agent missed` : "";
-  const lines = parts.map(([word, endpoints]) => element("li", word, element("b", "", `${word} `), element("span", "", ...named(endpoints))));
-  const kind = parts.some(([word]) => word === "failed") ? "failed" : parts[0]?.[0] ?? "";
+  const lines = parts.map(([word, endpoints]) => element("li", classOf(word), element("b", "", `${word} `), element("span", "", ...named(endpoints))));
+  if (change.written?.length) lines.push(element("li", "quiet", `wrote ${valueNames(new Map(change.written.map(name => [name, 1])))}`));
+  const kind = parts.some(([word]) => word === "failed") ? "failed" : classOf(parts[0]?.[0] ?? "");
   const item = element("li", kind, time, element("strong", "", `View ${change.version}`),
     element("span", "quiet", ` ${plural(change.size, "member")}${skipped}`), element("ul", "", ...lines));
   item.dataset.version = change.version;

@@ -168,6 +168,10 @@ class AgentService:
         except TimeoutError:
             raise WaitTimeout(f"the members have not agreed within {UPDATE_TIMEOUT:g} s; try again") from None
 
+    async def release_seat(self, endpoint: Endpoint) -> None:
+        """See :meth:`rapid.Cluster.release_seat`."""
+        await self._cluster.release_seat(endpoint, timeout=UPDATE_TIMEOUT)
+
     async def force_new_cluster(self) -> View:
         """See :meth:`rapid.Cluster.force_new_cluster`."""
         return await self._cluster.force_new_cluster()

@@ -70,6 +70,8 @@ class ViewHistory:
         """Add the next change, and return its report."""
         report = as_report(change, self.view)
         self._make_room()
+        if isinstance(change, ViewChange) and self.view is not None:
+            report |= _describe_details(change, self.view)
         self.changes.append(report)
         self.state = self.state.after(change)
         match change:
@@ -182,6 +184,19 @@ class ViewHistory:
             # the view in which it joined is unknown
             self._since.pop(member.endpoint, None)
         return change.removed
+
+
+def _describe_details(change: ViewChange, before: View) -> Report:
+    """Return ``written``, the agreed values that changed, and ``offered``.
+
+    That lists the updated members that have only entered or left a block. Empty lists are left out.
+    """
+    view, written = change.view, set[str]()
+    if view._values is not before._values:
+        for one, other in ((view._values, before._values), (before._values, view._values)):
+            written.update(value.name for value in one if other.get(value.name) != value)
+    offered = [str(member.endpoint) for member in change.updated if before.member(member.endpoint) == member]
+    return {key: names for key, names in (("written", sorted(written)), ("offered", offered)) if names}
 
 
 def _is_routine(change: Report) -> bool:

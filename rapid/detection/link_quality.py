@@ -18,7 +18,7 @@ MEMORY = 30
 
 
 class _History:
-    __slots__ = ("is_unhealthy", "late_at", "missed", "silent", "silent_since", "streak")
+    __slots__ = ("is_unhealthy", "late_at", "late_before", "missed", "silent", "silent_since", "streak")
 
     def __init__(self) -> None:
         self.missed = 0
@@ -29,18 +29,20 @@ class _History:
         self.streak = 0
         self.is_unhealthy = False
         """Whether the last failure was the application's health check, which no noise explains."""
-        self.late_at = -inf
+        self.late_at = self.late_before = -inf
+        """When the subject last answered late, and when it had done so on an earlier occasion."""
 
 
 class LinkQuality:
     """Measures the *noise* of the network: the probes that subjects have missed although they were alive.
 
     A miss counts as noise only once its subject has answered again. So crashes and partitions are no noise,
-    however many subjects they silence, and are reported as quickly as a single failure. Only in a degraded
-    network does every miss count, since any silence may then be a stalled connection.
+    however many subjects they silence, and are reported as quickly as a single failure. Only when most
+    subjects answer late does every miss count, since any silence may then be a stalled connection.
     """
 
     def __init__(self, probe_interval: float) -> None:
+        self._interval = probe_interval
         self._window = WINDOW * probe_interval
         self._memory = MEMORY * probe_interval
         self._histories: dict[Endpoint, _History] = {}
@@ -69,6 +71,8 @@ class LinkQuality:
         history = self._histories[subject]
         if resent or history.silent:
             history.silent = 0
+            if now > history.late_at + self._interval:
+                history.late_before = history.late_at
             history.late_at = self._late_at = now
 
     def distrust(self, subject: Endpoint) -> None:
@@ -88,8 +92,10 @@ class LinkQuality:
             return True
         late, count = self._count_late(now, subject)
         others = [other for other in self._histories.values() if other is not history]
-        is_degraded = 2 * late > count
-        noise = sorted((other.missed >> (0 if is_degraded else other.silent)).bit_count() for other in others)
+        are_most_late = 2 * late > count
+        noise = sorted(
+            (other.missed >> (0 if are_most_late else other.silent)).bit_count() for other in others
+        )
         if len(noise) > 2:
             noise.pop()  # one other faulty subject says nothing about the network
         needed = max(least, WORSE * sum(noise) / max(1, len(noise)))
@@ -102,12 +108,12 @@ class LinkQuality:
         return late >= max(1, count // 4)
 
     def is_degraded(self, now: float) -> bool:
-        """Return whether most subjects have answered late, and the network has been noisy ever since."""
+        """Return whether most subjects have repeatedly answered late, and the noise has lasted since."""
         if self._degraded:
             self._degraded = self.is_noisy(now)
         elif now < self._late_at + self._memory:
-            late, count = self._count_late(now, None)
-            self._degraded = late > max(1, count / 2)
+            late = sum(now < history.late_before + self._memory for history in self._histories.values())
+            self._degraded = 2 * late > len(self._histories)
         return self._degraded
 
     def _count_late(self, now: float, besides: Endpoint | None) -> tuple[int, int]:

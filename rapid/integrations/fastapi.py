@@ -104,6 +104,8 @@ class Status(Version):
     """The silent voters while the quorum is lost."""
     outranked_by: str | None = None
     """The id of a second cluster that outranks this one."""
+    network_degraded: bool = False
+    """Whether most members that this one probes answer late."""
     endpoint: str
     """The address of the member, as ``host:port``."""
     size: int

@@ -63,11 +63,12 @@ def answer(question: Question, status: MemberStatus, endpoint: Endpoint | None) 
 
 
 def problems(status: MemberStatus) -> dict[str, Any]:
-    """Return ``reason``, ``missing_voters`` and ``outranked_by`` of a status as JSON values."""
+    """Return the fields of a status that describe problems, as JSON values."""
     return {
         "reason": status.reason,
         "missing_voters": [str(voter) for voter in status.missing_voters],
         "outranked_by": status.outranked_by,
+        "network_degraded": status.network_degraded,
     }
 
 

@@ -79,6 +79,10 @@ def _read_outranked(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
     yield int(cluster.status.outranked_by is not None), ()
 
 
+def _read_degraded(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
+    yield int(cluster.status.network_degraded), ()
+
+
 def _read_missing_voters(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
     yield len(cluster.status.missing_voters), ()
 
@@ -129,6 +133,13 @@ METRICS = (
         "1",
         "1 while a second cluster outranks this one, which then does no exclusive work",
         _read_outranked,
+    ),
+    Metric(
+        "rapid.network.degraded",
+        "gauge",
+        "1",
+        "1 while most members that this one probes answer late",
+        _read_degraded,
     ),
     Metric(
         "rapid.voters.missing",

@@ -22,7 +22,7 @@ from rapid.protocol.lease.own_lease import OwnLease
 from rapid.protocol.messages import HoldNotice, Probe
 from rapid.protocol.options import NodeOptions
 from rapid.protocol.outbox import Outbox
-from rapid.protocol.outputs import HealthCheckRequest
+from rapid.protocol.outputs import HealthCheckRequest, NetworkQuality
 from rapid.protocol.own_writes import OwnWrites
 from rapid.protocol.recovery.absence import Absence
 from rapid.protocol.recovery.hold import Hold
@@ -67,6 +67,7 @@ class Context:
         """The cut detector of the current epoch; None while this process is not a member."""
         self.quorum_lost = False
         """Whether the last notification to the application was that the quorum is lost."""
+        self._degraded = False
         self.restored_in: Configuration | None = None
         """The configuration of the state file. An earlier process may have worked under its token."""
         self.has_left = False
@@ -174,6 +175,13 @@ class Context:
         # the next cluster may have members that cannot read packed offers, so it gets them in an update
         kept = {key: value for key, value in preferred.metadata.items() if key != PACKED_OFFERS}
         self.preferred = replace(preferred, metadata=kept)
+
+    def report_network(self, now: float) -> None:
+        """Notify the application when the network becomes degraded, or recovers."""
+        if self.links.is_degraded(now) is not self._degraded:
+            self._degraded = not self._degraded
+            self.stats["network_degradations"] += self._degraded
+            self.outbox.notify(NetworkQuality(self._degraded))
 
     # -- probes
 

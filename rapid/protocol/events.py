@@ -118,3 +118,9 @@ class VotersMissing(NamedTuple):
 
     def __str__(self) -> str:
         return f"the quorum needs {self.needed} of these voters: {', '.join(map(str, self.voters))}"
+
+
+class NetworkQuality(NamedTuple):
+    """For the status: the network has become ``degraded``, or is no longer."""
+
+    degraded: bool

@@ -9,6 +9,7 @@ from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.durable import DurableState
 from rapid.protocol.events import Evicted as Evicted
+from rapid.protocol.events import NetworkQuality as NetworkQuality
 from rapid.protocol.events import OtherClusterFound as OtherClusterFound
 from rapid.protocol.events import Outranked as Outranked
 from rapid.protocol.events import QuorumLost as QuorumLost
@@ -129,6 +130,7 @@ Event = (
     | Seated
     | Outranked
     | VotersMissing
+    | NetworkQuality
     | LeaseRenewed
     | Evicted
     | Left

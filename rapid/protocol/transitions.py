@@ -460,6 +460,7 @@ def stop(parts: Parts, now: float) -> None:
         state.forcing.reject(f"{context.me} left its cluster, or was evicted, before the others had answered")
         state.forcing = None
     parts.monitor.stop()
+    context.report_network(now)
     parts.join_handler.close(now)
     parts.search.close()
 

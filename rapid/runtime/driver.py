@@ -29,6 +29,7 @@ from rapid.protocol.outputs import (
 from rapid.runtime.advertise import AUTO, detect_address
 from rapid.runtime.clock import clock
 from rapid.runtime.environment import Environment, environment
+from rapid.runtime.inbox import Inbox, Received
 from rapid.runtime.options import Options
 from rapid.runtime.seeds import Directory, Discovery, lookup_timeout
 from rapid.transport.transport import Transport
@@ -146,6 +147,7 @@ class Driver:
         self.restored: DurableState | None = None
         """The state of the member that this process goes on as, until :meth:`join` passes it to the node."""
         self._transport: Transport | None = None
+        self._inbox = Inbox(self._receive, self.call)
         self._timer: asyncio.TimerHandle | None = None
         self._limit: asyncio.TimerHandle | None = None
         self._finished: Future[None] = uncancellable_future()
@@ -368,9 +370,11 @@ class Driver:
     def _received(self, messages: list[Message], token: Hashable) -> None:
         if self.restored is not None:
             return  # an answer would have a new node id, and the others would remove the member
+        self._inbox.put(messages, token)
 
+    def _receive(self, ready: list[Received]) -> None:
         def receive(core: Core, now: float) -> None:
-            for message in messages:
+            for message, token in ready:
                 core.receive(message, now, token)
 
         self._turn(receive)

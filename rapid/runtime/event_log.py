@@ -14,6 +14,7 @@ from rapid.protocol.outputs import (
     JoinFailed,
     Left,
     MergeFailed,
+    NetworkQuality,
     OtherClusterFound,
     Outranked,
     QuorumLost,
@@ -129,8 +130,8 @@ class Lifecycle:
                 log.info("left", local=self._local, agreed=agreed)
             case VotersMissing(voters, needed) if voters:
                 log.warning("waiting for voters", local=self._local, voters=_named(voters), needed=needed)
-            case OtherClusterFound() | MergeFailed() | Outranked():
-                self._other_cluster(event)
+            case OtherClusterFound() | MergeFailed() | Outranked() | NetworkQuality():
+                self._surroundings(event)
 
     def ended(self, error: BaseException | None) -> None:
         """Log that the member has ended and its port is free. Its error was logged where it occurred."""
@@ -143,8 +144,12 @@ class Lifecycle:
             log.debug("closed", local=self._local)
         self._is_member = False
 
-    def _other_cluster(self, event: OtherClusterFound | MergeFailed | Outranked) -> None:
+    def _surroundings(self, event: OtherClusterFound | MergeFailed | Outranked | NetworkQuality) -> None:
         match event:
+            case NetworkQuality(degraded=True):
+                log.warning("the network is degraded", local=self._local)
+            case NetworkQuality():
+                log.info("the network is no longer degraded", local=self._local)
             case Outranked(None):
                 log.info("this cluster is no longer outranked", local=self._local)
             case Outranked(rival, contact, recent=True):  # as after each restart of the only seed

@@ -65,6 +65,7 @@ class Feed:
         """False after a restart from a state file, until a majority has answered."""
         self.outranked: Outranked = Outranked(None)
         self.missing: VotersMissing = VotersMissing((), 0)
+        self.degraded: bool = False
         self.since_view: list[Change] = []
         """The changes since the newest view that still hold."""
         # weak references, so that a reader is released when the application drops it; a dict keeps them
@@ -113,6 +114,8 @@ class Feed:
             found = MemberStatus.after(self.view, self.current())
             if not self.confirmed and found.state is MemberState.HEALTHY:
                 found = replace(found, state=MemberState.QUORUM_LOST)
+            if self.degraded:
+                found = replace(found, network_degraded=True)
             if self.missing.voters:
                 found = replace(found, missing_voters=self.missing.voters, reason=str(self.missing))
             if (rival := self.outranked.rival) is not None:

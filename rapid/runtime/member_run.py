@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from rapid.detection.failure_detector import WindowedDetector
 from rapid.errors import JoinError, MetadataError, QuorumError, StateError, StateFileError
 from rapid.overlay.member import LEVEL_KEY, Endpoint, Member, NodeId, checked_metadata
-from rapid.protocol.events import Outranked, VotersMissing
+from rapid.protocol.events import NetworkQuality, Outranked, VotersMissing
 from rapid.protocol.join.join_timer import is_bootstrapped
 from rapid.protocol.lease.offers import IDLE
 from rapid.protocol.node import Node
@@ -124,6 +124,27 @@ class MemberRun:
                 # the member may have ended before the future was there
                 _fail(self._forced, StateError("the member was closed"))
         return self._forced
+
+    def release_seat(self, endpoint: Endpoint) -> Future[None]:
+        """Ask for the release of a seat. The future confirms the request, or has :class:`StateError`."""
+        asked: Future[None] = uncancellable_future()
+
+        def release(node: Node, now: float) -> None:
+            try:
+                node.release_seat(endpoint, now)
+            except StateError as refusal:
+                _fail(asked, refusal)
+            else:
+                _resolve(asked, None)
+
+        self.call_node(release)
+        self._left.add_done_callback(lambda _: _fail(asked, StateError("the member was closed")))
+        return asked
+
+    def has_seat(self, endpoint: Endpoint) -> bool:
+        """Return whether the newest configuration has a seat at this address. Thread-safe."""
+        mine = None if self._node is None else self._node.configuration
+        return mine is not None and any(seat.endpoint == endpoint for seat in mine.seats)
 
     def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> Future[View]:
         """Update this member. The future gives the first view that has the update, or :class:`StateError`."""
@@ -309,6 +330,8 @@ class MemberRun:
                 self._on_join_failed(reason, leaving=leaving, was_member=was_member)
             case Outranked():
                 self._feed.outranked = event
+            case NetworkQuality(degraded):
+                self._feed.degraded = degraded
             case VotersMissing():
                 self._feed.missing = event
             case Evicted(rejoining=True):

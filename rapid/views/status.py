@@ -84,6 +84,9 @@ class MemberStatus:
     """Up to 20 silent voters while the quorum is lost; ``reason`` says how many of them are needed."""
     outranked_by: str | None = None
     """The id of a related cluster that outranks this one, which then does no exclusive work."""
+    network_degraded: bool = False
+    """Whether most members that this one probes answer late, because of packet loss or overload. The member
+    stays ready, and failures are detected later."""
 
     @property
     def is_ready(self) -> bool:

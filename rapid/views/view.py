@@ -283,6 +283,11 @@ class ViewChange:
     """The members whose metadata, vote or offered work have changed, as they are now. The view before has
     them as they were."""
 
+    @property
+    def changes_members(self) -> bool:
+        """Whether a member was added or removed. False for updates, offers of work, ticks and plans."""
+        return bool(self.joined or self.removed)
+
     def __repr__(self) -> str:
         changes = [f"+{member.endpoint}" for member in self.joined]
         changes += [f"-{gone.endpoint} ({'left' if gone.left else 'failed'})" for gone in self.removed]

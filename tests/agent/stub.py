@@ -81,6 +81,9 @@ class Stub:
     async def leave(self) -> None:
         self._obey("leave")
 
+    async def release_seat(self, endpoint: Endpoint) -> None:
+        self._obey(f"release {endpoint}")
+
     async def force_new_cluster(self) -> View:
         self._obey("force")
         assert self.record.view is not None

@@ -19,6 +19,7 @@ from rapid.agent.admin_access import AdminAccess
 from rapid.agent.reports import now
 from rapid.cli import COMMANDS, main, remote
 from rapid.detection.alert import AlertReason
+from rapid.errors import StateError
 from tests.agent.stub import CLUSTER, Stub, at, member
 
 DETECTOR = "Windowed(window=10, failures=4)"
@@ -231,6 +232,18 @@ async def test_the_token(
 async def test_a_name_that_cannot_be_resolved_is_no_agent(capsys: pytest.CaptureFixture[str]) -> None:
     assert await rapid("members", Endpoint("a..b", 7480)) == 3
     assert "no agent answers at a..b:7480: " in capsys.readouterr().err
+
+
+async def test_release_seat(stub: Stub, capsys: pytest.CaptureFixture[str]) -> None:
+    async with stub.serving() as where:
+        assert await rapid("release-seat", where, "10.0.0.9:7400") == 0
+        assert capsys.readouterr().out == "10.0.0.9:7400 no longer counts for the quorum\n"
+        assert await rapid("release-seat", where, "no address") != 0
+        assert "no address" in capsys.readouterr().err
+        stub.refusal = StateError("10.0.0.9:7400 has no seat")
+        assert await rapid("release-seat", where, "10.0.0.9:7400") == 1
+        assert capsys.readouterr().err == "rapid release-seat: 10.0.0.9:7400 has no seat\n"
+    assert stub.commands == ["release 10.0.0.9:7400"]
 
 
 async def test_force_new_cluster(

@@ -54,5 +54,5 @@ def test_subjects_that_fall_silent_after_late_answers_are_found_faulty():
     bench = Bench(size=12)
     bench.run(20.0)
     answer_late(bench, list(bench.subjects), 1.5, 20.0)
-    bench.run(14.0)
+    bench.run(24.0)  # after late answers from all, only a long silence counts
     assert set(bench.verdicts) == set(bench.subjects)

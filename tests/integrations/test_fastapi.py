@@ -70,6 +70,7 @@ def test_the_router(other: blocking.Cluster) -> None:
             "reason": None,
             "missing_voters": [],
             "outranked_by": None,
+            "network_degraded": False,
             "endpoint": client.get("/me").json(),
             "size": 2,
             "leader": str(leader.endpoint),

@@ -29,6 +29,7 @@ GAUGES = {
     "rapid.state",
     "rapid.cluster.info",
     "rapid.cluster.outranked",
+    "rapid.network.degraded",
     "rapid.voters.missing",
 }
 STABLE = {

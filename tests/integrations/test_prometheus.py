@@ -34,6 +34,7 @@ STABLE = {
     "rapid_other_clusters_found": "counter",
     "rapid_cluster_info": "gauge",
     "rapid_cluster_outranked": "gauge",
+    "rapid_network_degraded": "gauge",
     "rapid_voters_missing": "gauge",
     **{
         f"rapid_work_{name}": "gauge"
@@ -204,9 +205,12 @@ def test_a_second_cluster_and_missing_voters(monkeypatch: pytest.MonkeyPatch) ->
     registry = registry_for(Cluster(ANY))
     assert (scraped(registry)["rapid_cluster_outranked"], scraped(registry)["rapid_voters_missing"]) == (0, 0)
     voters = (rapid.Endpoint("a", 1), rapid.Endpoint("b", 1))
-    status = rapid.MemberStatus(MemberState.QUORUM_LOST, None, missing_voters=voters, outranked_by="ab")
+    status = rapid.MemberStatus(
+        MemberState.QUORUM_LOST, None, missing_voters=voters, outranked_by="ab", network_degraded=True
+    )
     monkeypatch.setattr(Cluster, "status", status)
     assert (scraped(registry)["rapid_cluster_outranked"], scraped(registry)["rapid_voters_missing"]) == (1, 2)
+    assert scraped(registry)["rapid_network_degraded"] == 1
 
 
 def test_no_counter_has_the_name_of_another_metric(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -101,6 +101,6 @@ def test_a_new_view_queues_less_than_a_message_per_member_at_the_keeper() -> Non
 
 @pytest.mark.verify
 def test_the_check_finds_a_keeper_that_queries_all_at_once(monkeypatch) -> None:
-    for module in (keeper, own_lease):
-        monkeypatch.setattr(module, "WINDOW", 10**6)
+    monkeypatch.setattr(keeper, "WINDOW", 10**6)
+    monkeypatch.setattr(own_lease, "FEW", 10**6)
     assert crash_among_lease_holders()[0] > 110

@@ -7,6 +7,7 @@ import pytest
 
 from rapid.consensus.statements import FAST, Prepare, Rank
 from rapid.overlay.configuration import Configuration
+from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import LEVEL_KEY, Member, NodeId, is_durable, level_of
 from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import GossipBatch, JoinRequest, Leaving
@@ -52,14 +53,17 @@ def test_each_view_promise_and_vote_is_saved_once():
         assert saved(process) == [first, voted, voted._replace(promised=Rank(2, 1))]
 
 
-def test_beside_an_older_release_a_request_to_leave_discards_the_state():
+def test_only_an_agreed_leave_discards_the_state():
     process = member(durable=True)
-    assert view(process.node).level < 4
     saved(process)
     process.node.leave(1.0)
-    assert saved(process)[1:] == [None]
     run(process, 10.0)
-    assert saved(process)[1:] == [None]
+    assert None not in saved(process)
+
+    process = member(durable=True)
+    process.node.leave(1.0)
+    decide(process, Cut.of([Removal(at(0), process.node.node_id, left=True)]), 1.0)
+    assert saved(process)[-1] is None
 
 
 def test_a_joiner_stores_its_node_id_before_it_asks_and_keeps_it():

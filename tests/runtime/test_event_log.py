@@ -16,7 +16,7 @@ from rapid import Cluster, Endpoint, Settings
 from rapid.log import LOGGER
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import ClusterId, Member, NodeId
-from rapid.protocol.outputs import Left, OtherClusterFound, QuorumLost, QuorumRestored
+from rapid.protocol.outputs import Left, NetworkQuality, OtherClusterFound, QuorumLost, QuorumRestored
 from rapid.runtime.event_log import NAMES_LIMIT, Lifecycle
 from rapid.testing import VirtualNetwork, virtual
 from rapid.views.view import View, ViewChange, ViewGap
@@ -203,6 +203,17 @@ def test_a_quorum_comes_and_goes(logged: Records) -> None:
     assert logged.events()[-2:] == [
         ("WARNING", "quorum lost", {"version": 4, "size": 2}),
         ("INFO", "quorum restored", {"version": 4, "size": 2}),
+    ]
+
+
+def test_a_degraded_network_comes_and_goes(logged: Records) -> None:
+    lifecycle = Lifecycle()
+    first(lifecycle, view(4, 1, 2))
+    lifecycle.happened(NetworkQuality(degraded=True), [])
+    lifecycle.happened(NetworkQuality(degraded=False), [])
+    assert logged.events()[-2:] == [
+        ("WARNING", "the network is degraded", {}),
+        ("INFO", "the network is no longer degraded", {}),
     ]
 
 

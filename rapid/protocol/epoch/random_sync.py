@@ -24,8 +24,8 @@ LAG_FACTOR = 20
 class RandomSync:
     """After :meth:`begin`, draws a random voter once per ``probe_interval``, or less often under lag.
 
-    The pause backs off. A voter's starts anew with each answer, since voters ask each other evenly. Members
-    without a vote may be many, and all ask the same few voters.
+    Members without a vote may be many and all ask the same few voters, so their pause backs off. Voters ask
+    each other evenly, and back off only while they have no quorum and get no answer.
 
     After many failures the rings may no longer connect the remaining members. (memberlist calls such an
     exchange push/pull.)
@@ -97,7 +97,7 @@ class RandomSync:
         pause = backoff(
             self._interval, self._repeats, self._longest_without_quorum if lost else self._longest
         )
-        self._repeats += 1
+        self._repeats = self._repeats + 1 if lost or not self._votes else 0
         self.due = now + max(pause, min(LAG_FACTOR * lag, self._longest))
         return chosen
 

@@ -12,9 +12,7 @@ from rapid.protocol.outputs import Discover
 
 ROUNDS = 5
 """The number of probes that each peer receives in one check."""
-SILENT_ROUNDS = 2
-"""A check ends after so many rounds without any answer, so an overloaded process gets fewer late ones."""
-LONGEST_PAUSE = 8
+LONGEST_PAUSE = 10
 """The most probe intervals between two checks. It bounds the return after a repair."""
 HEALTHY_RATIO = 0.75
 """The required share of answered probes. Peers that never answer are ignored, since they may have failed.
@@ -88,7 +86,7 @@ class RejoinCheck:
         """Send the next probes, or return whether the check has succeeded."""
         if now < self.due:
             return False
-        if self._rounds < (ROUNDS if self._answers else SILENT_ROUNDS):
+        if self._rounds < ROUNDS:
             self._probe(now)
             return False
         if self._answers and sum(self._answers.values()) >= HEALTHY_RATIO * ROUNDS * len(self._answers):
@@ -116,8 +114,7 @@ class RejoinCheck:
             self._asked[self._sequence] = target
             self._context.probe_address(target, self._sequence)
         timeout = self._settings.probe_timeout
-        is_last = self._rounds == (ROUNDS if self._answers else SILENT_ROUNDS)
-        self.due = now + (timeout if is_last else timeout / 2)
+        self.due = now + (timeout if self._rounds == ROUNDS else timeout / 2)
 
     def _failure_reason(self) -> str:
         """Describe why the last check failed."""

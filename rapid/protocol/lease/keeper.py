@@ -68,8 +68,8 @@ class LeaseKeeper:
         self._queued: dict[Endpoint, None] = {}
         """The members that are queried as soon as the window has room."""
         self._in_window: set[Endpoint] = set()
-        self._has_progress = False
-        """Whether a member has answered since the last timeout."""
+        self._heard_at = -inf
+        """When the last message was handled. While they keep coming, missing answers may be queued."""
         self._grants = 0
         self._granted_at = -inf
         """When the voters were asked for the newest lease that a majority has granted."""
@@ -82,19 +82,15 @@ class LeaseKeeper:
     def _on_request(self, sender: Endpoint, number: int, now: float) -> Sends:
         """Answer from fresh grants, or queue the request until the voters have granted new ones."""
         self._requests[sender] = number, now
+        self._heard_at = now
         fresh = now - FRESH * self._duration
         if self._asked_at < fresh:
             self._waiting[sender] = None
             return self._ask(now)
-        # the sender may have lacked this version when it was queried
-        is_missing = sender in self._unreleased and sender in self._silent
-        if is_missing and not self._queued:
-            self._in_window.discard(sender)
-        again = self._paced([sender] if is_missing else ())
         if self._granted_at >= fresh:
-            return [*again, self._answer(sender)]
+            return [self._answer(sender)]
         self._waiting[sender] = None
-        return again
+        return []
 
     def granted(self, grant: LeaseGrant, now: float) -> Sends:
         """Handle the answer of a member, which may contain a request of its own."""
@@ -102,7 +98,7 @@ class LeaseKeeper:
         self._silent.pop(grant.sender, None)
         self._queued.pop(grant.sender, None)
         self._in_window.discard(grant.sender)
-        self._has_progress = True
+        self._heard_at = now
         sends += self._paced(())
         index = self._configuration.voter_index(grant.sender)
         if grant.granted and grant.number == self._number and index is not None:
@@ -128,7 +124,8 @@ class LeaseKeeper:
         if again:
             self._repeats += 1
             self.due = now + backoff(ASK_AGAIN_AFTER * self._duration, self._repeats, inf)
-        self._expire_window()
+        if now - self._heard_at >= ASK_AGAIN_AFTER * self._duration / 2:
+            self._in_window.clear()
         return self._queries(others if self._waiting else ()) + self._paced(again) + self._settle(now)
 
     def _ask(self, now: float) -> Sends:
@@ -142,22 +139,18 @@ class LeaseKeeper:
         releasers = self._unreleased if self._configuration.votes(self._me) else ()
         voters = dict.fromkeys(self._voters[:first])
         self._silent = dict.fromkeys((*voters, *releasers))
-        self._expire_window()
+        # a keeper that stays busy must not wait for dead members for ever
+        self._in_window.clear()
         sends = self._queries(voters) + self._paced(one for one in releasers if one not in voters)
+        self._in_window.update(voter for voter in voters if voter in releasers)
         asked = {endpoint for endpoint, _ in sends}
         self._not_asked = tuple(voter for voter in self._voters[first:] if voter not in asked)
         return sends
 
-    def _expire_window(self) -> None:
-        """Give up on the unanswered queries, unless answers still arrive and make room for waiting ones."""
-        if not (self._has_progress and self._queued):
-            self._in_window.clear()
-        self._has_progress = False
-
     def _paced(self, endpoints: Iterable[Endpoint]) -> Sends:
         """Queue queries for these members, and return those that the window has room for."""
         self._queued.update((one, None) for one in endpoints if one not in self._in_window)
-        ready = list(islice(self._queued, WINDOW - len(self._in_window)))
+        ready = list(islice(self._queued, max(0, WINDOW - len(self._in_window))))
         for endpoint in ready:
             del self._queued[endpoint]
         self._in_window.update(ready)

@@ -14,7 +14,6 @@ from rapid.overlay.cut import Cut
 from rapid.overlay.member import RECOVERY_LEVEL, ClusterId, Endpoint
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.durations import Durations
-from rapid.protocol.lease.keeper import WINDOW
 from rapid.protocol.messages import Lease, LeaseRequest
 
 RENEW_AFTER = 0.72
@@ -30,8 +29,10 @@ RETRY_AFTER = 0.1
 """The fraction of a lease after which another keeper is asked, or twice the slowest recent answer. It backs
 off up to a whole lease, because each further keeper adds load to voters that are already slow."""
 FIRST_SPREAD = 0.25
-"""The fraction of a lease over which the members of a large cluster spread their first requests in an epoch.
-Most are queried by the keeper before, and send their request with the answer."""
+"""The fraction of a lease over which ``MANY`` members or more spread their first requests in an epoch. Most
+are queried by the keeper before, and send their request with the answer."""
+FEW, MANY = 8, 100
+"""Up to ``FEW`` members ask at once. Beyond that, the spread grows with their number."""
 SAME_KEEPER = 4
 """Renewals after which a member returns to the keeper that all others use."""
 NUMBER_BITS = 48
@@ -88,8 +89,8 @@ class OwnLease:
         self._durations.follow(configuration, now)
         self.duration = self._durations.held
         wait = 0.0
-        if self.used and configuration.size > WINDOW and configuration.first_voter != self._me:
-            wait = FIRST_SPREAD * self.duration * self._rng.random()
+        if self.used and configuration.size > FEW and configuration.first_voter != self._me:
+            wait = FIRST_SPREAD * min(1.0, configuration.size / MANY) * self.duration * self._rng.random()
         self.due = max(now, min(self.due, now + wait)) if self.used else inf
         if cut is None or not all(removal.left for removal in cut.removed):
             self._removed_at = now

@@ -263,6 +263,7 @@ def wake(parts: Parts, state: Membership, now: float) -> None:
     defers = epoch.detector.concerns_members  # a stream of updates must not delay the probes
     changing, collecting = defers and epoch.detector.changing, defers and epoch.collecting
     state.follow(parts.monitor.wake(now, changing=changing, collecting=collecting), now)
+    parts.context.report_network(now)
     state.wake(now)
     parts.search.wake(now)
     force(parts, state, now)

@@ -16,6 +16,7 @@ from rapid.protocol.outputs import (
     Installed,
     JoinFailed,
     Left,
+    NetworkQuality,
     Notify,
     OtherClusterFound,
     Output,
@@ -326,7 +327,7 @@ class Executor:
             self._install(process, event)
         elif isinstance(event, Seated):
             self._invariants.seated(process, event.configuration)
-        elif not isinstance(event, Outranked | VotersMissing):  # these only change the status
+        elif not isinstance(event, Outranked | VotersMissing | NetworkQuality):  # only for the status
             self._update_state(process, event)
         for listener in self.listeners:
             listener(process.host.endpoint, event)

@@ -163,7 +163,7 @@ def test_once_all_is_known_only_the_silent_members_are_probed() -> None:
             surveyor.survey.heard(at(number), surveyor.survey.due)
     late = [(when, endpoint) for when, endpoint in surveyor.probed if when > 6.0]
     assert {endpoint for _, endpoint in late} == {at(7)}
-    assert late[1][0] - late[0][0] == LAN.probe_interval
+    assert late[-1][0] - late[-2][0] == pytest.approx(LAN.quorum_timeout / 3), "it has backed off"
 
 
 def test_the_survey_ends_when_everybody_answers_and_begins_again_with_other_reports() -> None:

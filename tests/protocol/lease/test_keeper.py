@@ -132,7 +132,7 @@ def test_those_that_have_not_answered_are_asked_again_after_longer_and_longer_pa
         assert asked(kept.keeper.wake(now)) == [silent]
         assert kept.keeper.due == pytest.approx(now + pause)
         now = kept.keeper.due
-    assert asked(kept.keeper.request(silent, 9, 0.1)) == [silent], "it knows the version now"
+    assert asked(kept.keeper.request(silent, 9, 0.1)) == [], "its answer may be on its way"
     kept.grant(silent, number=101, now=0.1, released=False)
     assert asked(kept.keeper.request(silent, 10, 0.2)) == [], "it says by itself when it has released"
     assert asked(kept.keeper.request(kept.one, 11, 0.2)) == []

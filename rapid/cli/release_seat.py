@@ -1,0 +1,31 @@
+"""``rapid release-seat``: drops the seat of a stopped voter that will not return."""
+
+from __future__ import annotations
+
+import argparse
+import json
+
+from rapid.agent.printable import printable
+from rapid.cli import remote
+
+
+def configure(parser: argparse.ArgumentParser) -> None:
+    """Declare the options of ``rapid release-seat``."""
+    parser.description = (
+        "Stop counting a stopped voter with a state file for the quorum. The agent must vote and have a"
+        " quorum. For an agent with an admin_token, set RAPID_ADMIN_TOKEN."
+    )
+    parser.add_argument("endpoint", metavar="HOST:PORT", help="the address of the stopped voter")
+    remote.configure(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run the command. The exit status is described in its epilog."""
+
+    def release(agent: remote.AgentClient) -> None:
+        answer = agent.post("/release-seat", {"endpoint": args.endpoint})
+        print(
+            json.dumps(answer) if args.json else printable(f"{args.endpoint} no longer counts for the quorum")
+        )
+
+    return remote.talk("release-seat", args, release)
