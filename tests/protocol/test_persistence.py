@@ -61,6 +61,7 @@ def test_only_an_agreed_leave_discards_the_state():
     assert None not in saved(process)
 
     process = member(durable=True)
+    saved(process)
     process.node.leave(1.0)
     decide(process, Cut.of([Removal(at(0), process.node.node_id, left=True)]), 1.0)
     assert saved(process)[-1] is None

@@ -42,7 +42,10 @@ class LeaseKeeper:
         configuration: Configuration,
         duration: float,
         number: int,
+        joined: Iterable[Endpoint] = (),
     ) -> None:
+        self._joined = set(joined)
+        """The members that this version has admitted, until their first request."""
         self._me = me
         self._configuration = configuration
         self._duration = duration
@@ -87,10 +90,14 @@ class LeaseKeeper:
         if self._asked_at < fresh:
             self._waiting[sender] = None
             return self._ask(now)
+        # a joiner may have been queried before it had any view, and only members keep an early query
+        is_missing = sender in self._joined and sender in self._unreleased and sender in self._silent
+        self._joined.discard(sender)
+        again = self._queries([sender] if is_missing and sender not in self._queued else ())
         if self._granted_at >= fresh:
-            return [self._answer(sender)]
+            return [*again, self._answer(sender)]
         self._waiting[sender] = None
-        return []
+        return again
 
     def granted(self, grant: LeaseGrant, now: float) -> Sends:
         """Handle the answer of a member, which may contain a request of its own."""

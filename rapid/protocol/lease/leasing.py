@@ -73,7 +73,9 @@ class Leasing:
             case LeaseRequest(number=number):
                 if self._keeper is None:
                     first = context.rng.getrandbits(NUMBER_BITS)
-                    self._keeper = LeaseKeeper(context.me, mine, context.lease.duration, first)
+                    self._keeper = LeaseKeeper(
+                        context.me, mine, context.lease.duration, first, context.lease.joined
+                    )
                 self._send_all(self._keeper.request(message.sender, number, now), now)
             case LeaseQuery(number=number):
                 if not context.lease.released:

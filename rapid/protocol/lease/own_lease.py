@@ -64,6 +64,8 @@ class OwnLease:
         self._configuration: Configuration | None = None
         self._keepers: Sequence[Endpoint] = ()
         self._keeper = 0
+        self.joined: Sequence[Endpoint] = ()
+        """The members that the current version has admitted."""
         self._stand_in: Endpoint | None = None
         """The keeper of the last lease, if it does not vote."""
         self._renewals = 0
@@ -83,6 +85,7 @@ class OwnLease:
         That includes a new cluster, which may follow one that has just ended.
         """
         self._configuration = configuration
+        self.joined = () if cut is None else [member.endpoint for member in cut.joined]
         self._keepers, self._keeper = (), 0
         self._sent.clear()
         self._unanswered = 0
