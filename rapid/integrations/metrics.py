@@ -153,5 +153,5 @@ METRICS = (
     _of_work("running", "{item}", "Items that run on this member"),
     _of_work("unassigned", "{item}", "Items without a worker"),
     _of_work("failing", "{item}", "Items whose function has just failed on this member"),
-    _of_work("hung", "1", "1 while the event loop of a block does not respond"),
+    _of_work("hung", "1", "1 while the event loop of a block or the job of a schedule hangs"),
 )

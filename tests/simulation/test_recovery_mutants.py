@@ -88,6 +88,14 @@ def being_outranked_leaves_no_gap(plant):
     plant.setattr(hold.Hold, "is_outranked", False)
 
 
+def a_lost_quorum_is_no_absence(plant):
+    plant.setattr(Absence, "_begin", lambda *_: None)
+
+
+def another_cluster_is_entered_without_a_gap(plant):
+    plant.setattr(Absence, "record_gap", lambda *_: None)
+
+
 def leases_do_not_wait_for_the_gap(plant):
     plant.setattr(Absence, "awaits_gap", False)
 
@@ -160,6 +168,12 @@ def test_a_random_world_finds_the_planted_bug(mutant, kind, found, first):
             absences.test_a_cluster_that_was_outranked_for_a_while_records_a_gap,
             (),
         ),
+        (
+            a_lost_quorum_is_no_absence,
+            absences.test_a_cluster_that_regains_its_quorum_waits_out_the_loser,
+            (),
+        ),
+        (another_cluster_is_entered_without_a_gap, absences.test_a_forced_cluster_records_a_gap, ()),
         (leases_do_not_wait_for_the_gap, absences.test_a_forced_cluster_records_a_gap, ()),
         (
             a_new_cluster_settles_beside_a_hung_one,
