@@ -34,6 +34,11 @@ class Term:
     named: dict = field(default_factory=dict)
     """The hosts that views named as the owner while its state was on its way."""
 
+    @property
+    def is_working(self):
+        """Whether a function runs. After its host has slept, it only waits for its cancellation."""
+        return self.functions and self.replica.is_running and self.last_step > self.replica.slept_until
+
     def __str__(self):
         return f"{self.replica} (since {self.began:.3f})"
 
@@ -72,7 +77,7 @@ class Ledger:
         now, terms = self.network.now, self.terms[item]
         term = Term(replica, item, token, now, len(terms), now)
         for other in terms:
-            if other.functions and other.replica.is_running:
+            if other.is_working:
                 self._overlap(term, other)
         before = self._preceding(term, lambda other: True)
         if before and before.replica is not replica and token.version <= before.token.version:
@@ -88,7 +93,7 @@ class Ledger:
             if other.token.cluster_id == term.token.cluster_id:
                 if other.number > term.number:
                     self._overlap(term, other)
-            elif other.functions and other.replica.is_running:
+            elif other.is_working:
                 self._overlap(term, other)
 
     @contextmanager
@@ -195,6 +200,8 @@ class Ledger:
     def check_failover(self, item, crashed, removed):
         """Check that an item began anew within one lease of its owner's removal."""
         plan = self.plan
+        if len(self.troubles.between(crashed + 1e-3, self.network.now)) > 1:
+            return  # an earlier fault has cost another member
         # the lease is waited out as the fastest clock would count it, on what may be the slowest
         limit = 1.1 * plan.lease / (1 - plan.drift) + 8 * plan.latency + 0.2
         waited = next(term.began for term in self.terms[item] if term.began > crashed) - removed

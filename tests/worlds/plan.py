@@ -91,13 +91,16 @@ def draw_plan(random: Random) -> Plan:
             even=random.random() < 0.3,
         )
 
+    lease = random.choice([2.0, 2.0, 2.0, 4.0])
     large = random.random() < 0.08
     works = [stateful("counts", random.randint(3, 6), calls=sometimes(0.4, "counts", otherwise=None))]
     if large or random.random() < 0.35:
         calls = sometimes(0.5, "counts", otherwise=None) if works[0].calls is None else None
         works.append(stateful("leader", None, size=4 << 20 if large else 0, calls=calls))
     elif works[0].calls is None and random.random() < 0.5:  # drain and save each just fit
-        works[0] = replace(works[0], handoff_timeout=works[0].handle + (works[0].drain or 0.0) + 1.5)
+        longest = max(works[0].handle + (works[0].drain or 0.0), works[0].save)
+        works[0] = replace(works[0], handoff_timeout=longest + 0.7)
+        lease = sometimes(0.3, 10.0, otherwise=lease)
     if random.random() < 0.35:
         drain = sometimes(0.7, 1.0, 9.0, otherwise=None)
         works.append(Work("export", 3, drain=drain, clean_up=sometimes(0.3, 0.1), handoff_timeout=20.0))
@@ -117,7 +120,7 @@ def draw_plan(random: Random) -> Plan:
         durable=random.random() < 0.25,
         gateway=random.random() < 0.15,
         eager=random.random() < 0.5 and sys.version_info >= (3, 12),
-        lease=random.choice([2.0, 2.0, 2.0, 4.0]),
+        lease=lease,
         latency=0.03 if large else random.choice([0.001, 0.001, 0.01, 0.03]),
         bandwidth=sometimes(0.3, 4e6, 50e6, otherwise=inf),
         drift=sometimes(0.3, 0.01, 0.09),

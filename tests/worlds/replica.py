@@ -25,7 +25,7 @@ class Replica:
         self.name, self.cluster = self.network.name(host), None
         self.blocks, self.callers, self.terms = {}, {}, {}
         self.is_settled = self.is_leaving = False
-        self.stopped_until = -inf
+        self.stopped_until = self.slept_until = -inf
         self._entered = {}
         self._leave = asyncio.Event()
         self._leaves_within_blocks = False

@@ -242,11 +242,16 @@ class Story:
     def _suspend(self, replicas):
         for replica in replicas:
             replica.stopped_until = inf
-            self.network.suspend(replica.host, sleep=self.random.random() < 0.3)
+            sleep = self.random.random() < 0.3
+            if sleep:
+                replica.slept_until = inf
+            self.network.suspend(replica.host, sleep=sleep)
 
     def _resume(self, replicas):
         for replica in replicas:
             replica.stopped_until = self.network.now
+            if replica.slept_until == inf:
+                replica.slept_until = self.network.now
             self.network.resume(replica.host)
 
     async def block(self, victim):

@@ -15,6 +15,8 @@ from tests.worlds.troubles import Trouble
 
 POLL = 0.1
 CALLS_PER_SECOND = 1.0
+LINGERS = 10.0
+"""Seconds after the end of a fault for which its reports may still get a member evicted."""
 SETTLES_WITHIN = 90.0
 """Seconds after its last fault or change within which a cluster must run all work again."""
 
@@ -34,6 +36,9 @@ class World:
         self.seeds = []
         self.moved = asyncio.Event()
         """Set when an item begins to move."""
+        self._late_evictions = []
+        self._versions = set()
+        self._events_seen = 0
         self._called = [item for work in plan.works if work.stateful for item in work.items]
 
     @property
@@ -121,6 +126,8 @@ class World:
         )
         for replica in present():
             replica.is_settled = True
+        while self._late_evictions and not without:
+            self._late_evictions.pop().ended = self.network.now
 
     def _find_problem(self, replicas):
         hosts = sorted(replica.host for replica in replicas)
@@ -149,10 +156,30 @@ class World:
             await asyncio.sleep(self.random.expovariate(CALLS_PER_SECOND))
             self._call(self.random.choice(self._called))
 
+    def _check_eviction(self, host, at):
+        """An eviction is a failure. It needs a fault as its cause, and prolongs one that seemed over."""
+        troubles = self.ledger.troubles
+        if troubles.between(at, at, [host]):
+            return
+        if causes := troubles.between(at - LINGERS, at, [host]):
+            self.ledger.counts["late evictions"] += 1
+            self._late_evictions.append(late := Trouble([host], causes[-1].ended))
+            troubles.append(late)
+        else:
+            self.ledger.violate("stays a member", f"{self.network.name(host)} was evicted without a fault")
+
     async def _watch(self):
         network = self.network
         while True:
             await asyncio.sleep(POLL)
+            events = network.events
+            for entry in events[self._events_seen :]:
+                version = entry.fields.get("cluster_id"), entry.fields.get("version")
+                if entry.event == "view changed" and version not in self._versions:
+                    self._versions.add(version)
+                    for host in entry.fields["failed"]:
+                        self._check_eviction(host, entry.time)
+            self._events_seen = len(events)
             if self.ledger.troubles.between(network.now, network.now):
                 for replica in self.replicas.values():
                     self.ledger.watch_owners(replica)
