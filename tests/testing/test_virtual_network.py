@@ -309,6 +309,26 @@ def test_a_failure_has_the_seed_and_the_timeline() -> None:
     assert "250." not in note
 
 
+def test_no_clean_up_is_left_for_the_garbage_collector() -> None:
+    ended = []
+
+    async def app(cluster):
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(asyncio.Event().wait())
+        finally:
+            ended.append(cluster)
+
+    async def main(network):
+        a, _ = await network.start(2, app=app)
+        await asyncio.sleep(1)
+        await network.crash(a)
+        assert not ended
+
+    VirtualNetwork().run(main)
+    assert len(ended) == 2
+
+
 def test_an_error_that_no_task_handles_fails_the_run() -> None:
     async def fail():
         raise KeyError("mine")

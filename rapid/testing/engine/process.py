@@ -15,8 +15,8 @@ from rapid.testing.engine.scheduler import Handle, Scheduler
 
 UPTIME = 1000.0
 """What each monotonic clock reads when a run begins."""
-UNWINDING_STEPS = 100
-"""How often a coroutine may await something while it is unwound after the run."""
+UNWINDING = 10 * [asyncio.CancelledError] + 10 * [GeneratorExit]
+"""What is thrown into a coroutine after the run, until it ends. A task group outlasts any cancellation."""
 
 Lost = Callable[[BaseException | None], None]
 
@@ -149,9 +149,9 @@ class Process(Environment):
             task, context = self.tasks.popitem()
             asyncio.Future.cancel(task)
             coroutine: Any = task.get_coro()
-            with suppress(Exception, asyncio.CancelledError, BaseExceptionGroup):
-                for _ in range(UNWINDING_STEPS):
-                    context.run(coroutine.throw, asyncio.CancelledError())
+            with suppress(Exception, asyncio.CancelledError, GeneratorExit, BaseExceptionGroup):
+                for error in UNWINDING:
+                    context.run(coroutine.throw, error())
         self._held.clear()
 
     def _release(self) -> None:
