@@ -21,7 +21,7 @@ from rapid.settings import Settings
 
 LAG_FACTOR = 5
 """Each half of the probe timeout grows by this multiple of the timer lag."""
-LAG_PER_SKIPPED_PROBE = 0.1
+LAG_PER_SKIPPED_PROBE = 0.05
 """Seconds of timer lag for which one probe of a healthy subject is skipped."""
 MAX_SKIPPED_PROBES = 3
 """The maximum number of probes skipped because of lag, or of a view change."""
@@ -423,6 +423,8 @@ class Monitor:
         edge.record(True, now, interval)
         self._links.record(edge.subject.endpoint, edge.sent_at, answered=True)
         skipped = self._skipped_probes(now)
+        if skipped and edge.streak >= STABLE_AFTER:
+            skipped = min(skipped + 1, MAX_SKIPPED_PROBES)  # on top of the interval that it always skips
         # probe all stable subjects in the same intervals, so that the process wakes less often
         every = 2 if edge.streak >= STABLE_AFTER and not skipped else 1
         after = edge.sent_at + (skipped + 0.5) * interval

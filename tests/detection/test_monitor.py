@@ -224,7 +224,7 @@ def test_a_member_that_lags_waits_longer_for_answers() -> None:
     assert list(bench.verdicts) == [bench.one]
 
 
-@pytest.mark.parametrize(("lag", "interval"), [(0.0, 2.0), (0.15, 2.0), (0.25, 3.0), (0.5, 4.0)])
+@pytest.mark.parametrize(("lag", "interval"), [(0.0, 2.0), (0.04, 2.0), (0.08, 3.0), (0.5, 4.0)])
 def test_a_member_that_lags_probes_the_healthy_less_often(lag: float, interval: float) -> None:
     """Where a machine has too many members, it is probes that it has too many of."""
     bench = Bench()
