@@ -555,6 +555,8 @@ class Cluster:
     def node_id(self) -> NodeId:
         """The identity of this process as a member. It has a new one after an eviction.
 
+        A voter with ``state`` keeps it if fewer than three voters would remain without it.
+
         Raises:
             StateError: The member does not listen yet.
         """
