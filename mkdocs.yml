@@ -46,6 +46,7 @@ nav:
       - discovery.md
       - leaders-and-shards.md
       - run-once.md
+      - locks.md
       - messages.md
       - applications.md
       - placement.md

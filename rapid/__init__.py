@@ -40,7 +40,7 @@ from rapid.settings import Settings
 from rapid.views.hashing import HashRing, moved_keys
 from rapid.views.ring_changes import RingChange
 from rapid.views.status import MemberState, MemberStatus
-from rapid.views.token import FencingToken
+from rapid.views.token import FencingToken, LockToken
 from rapid.views.view import (
     Change,
     Evicted,
@@ -61,6 +61,8 @@ __version__ = "0.3.0.dev0"
 if TYPE_CHECKING:
     from rapid import blocking, discovery
     from rapid.cluster import Cluster
+    from rapid.locking.block import locks
+    from rapid.locking.request import HeldLock
     from rapid.messaging.block import messages
     from rapid.runtime.feed import Changes
     from rapid.runtime.lease import Lease
@@ -71,7 +73,7 @@ if TYPE_CHECKING:
     from rapid.work.singleton import singleton
 else:
 
-    def __getattr__(name: str) -> object:
+    def __getattr__(name: str) -> object:  # noqa: C901 - plain imports, which bundlers can follow
         # asyncio is loaded by those who use it: the core is imported without
         if name == "discovery":
             import rapid.discovery as found
@@ -79,6 +81,10 @@ else:
             from rapid.cluster import Cluster as found
         elif name == "blocking":
             import rapid.blocking as found
+        elif name == "locks":
+            from rapid.locking.block import locks as found
+        elif name == "HeldLock":
+            from rapid.locking.request import HeldLock as found
         elif name == "messages":
             from rapid.messaging.block import messages as found
         elif name == "schedule":
@@ -122,10 +128,12 @@ __all__ = [
     "FencingToken",
     "HandlerError",
     "HashRing",
+    "HeldLock",
     "JoinError",
     "Lease",
     "LeaseLost",
     "LeaveTimeout",
+    "LockToken",
     "Member",
     "MemberState",
     "MemberStatus",
@@ -162,6 +170,7 @@ __all__ = [
     "WorkStatus",
     "blocking",
     "discovery",
+    "locks",
     "messages",
     "moved_keys",
     "schedule",

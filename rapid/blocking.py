@@ -16,6 +16,7 @@ from rapid import cluster, deprecated
 from rapid.arguments import require_callable, require_timeout
 from rapid.durations import Duration
 from rapid.errors import SettingsError, StateError, WaitTimeout
+from rapid.locking.blocking import locks
 from rapid.log import log
 from rapid.messaging.blocking import messages
 from rapid.overlay.member import Endpoint, Member, NodeId
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
     from rapid.work.placed_changes import Place
     from rapid.work.schedule_status import ScheduleStatus
 
-__all__ = ["Changes", "Cluster", "messages", "schedule", "shards", "singleton"]
+__all__ = ["Changes", "Cluster", "locks", "messages", "schedule", "shards", "singleton"]
 
 Result = TypeVar("Result")
 BUSY = "this thread runs an event loop, which the call would block: use rapid.Cluster there"

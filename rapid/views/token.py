@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from typing import Self
+from typing import Self, cast
 
 from rapid.errors import TokenError
 from rapid.overlay.member import ClusterId
 from rapid.records import dataclass
 
 _TEXT = re.compile(r"([0-9a-f]{32}):(0|[1-9][0-9]{0,19})")
+_LOCK_TEXT = re.compile(_TEXT.pattern + r"\.([1-9][0-9]{0,19})")
 _VERSION_BYTES = 8
 
 
@@ -30,9 +31,8 @@ class FencingToken:
     """The version of the view."""
 
     def __post_init__(self) -> None:
-        valid = (
-            isinstance(self.cluster_id, str) and isinstance(self.version, int) and _TEXT.fullmatch(str(self))
-        )
+        text = FencingToken.__str__(self)
+        valid = isinstance(self.cluster_id, str) and isinstance(self.version, int) and _TEXT.fullmatch(text)
         if not valid or self.version >> 8 * _VERSION_BYTES:
             raise TokenError(
                 f"invalid fencing token of {self.cluster_id!r} and {self.version!r}: expected a view's, "
@@ -42,6 +42,8 @@ class FencingToken:
     @classmethod
     def parse(cls, text: str) -> Self:
         """Read what ``str()`` gave. Raises :class:`TokenError` on anything else."""
+        if issubclass(LockToken, cls) and (found := _LOCK_TEXT.fullmatch(text)):
+            return cast("Self", LockToken(found[1], int(found[2]), int(found[3])))
         found = _TEXT.fullmatch(text)
         if found is None:
             raise TokenError(f"invalid fencing token {text!r}: expected CLUSTER_ID:VERSION")
@@ -50,6 +52,9 @@ class FencingToken:
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
         """Read what ``bytes()`` gave. Raises :class:`TokenError` on anything else."""
+        if issubclass(LockToken, cls) and len(data) == ClusterId.SIZE + 2 * _VERSION_BYTES:
+            view, serial = FencingToken.from_bytes(data[:-_VERSION_BYTES]), data[-_VERSION_BYTES:]
+            return cast("Self", LockToken(view.cluster_id, view.version, int.from_bytes(serial, "big")))
         if len(data) != ClusterId.SIZE + _VERSION_BYTES:
             raise TokenError(f"invalid fencing token of {len(data)} bytes: expected 24")
         return cls(data[: ClusterId.SIZE].hex(), int.from_bytes(data[ClusterId.SIZE :], "big"))
@@ -62,19 +67,22 @@ class FencingToken:
         return bytes.fromhex(self.cluster_id) + self.version.to_bytes(_VERSION_BYTES, "big")
 
     def __lt__(self, other: object) -> bool:
-        return NotImplemented if (theirs := self._comparable(other)) is None else self.version < theirs
+        return NotImplemented if (theirs := self._comparable(other)) is None else self._rank() < theirs
 
     def __le__(self, other: object) -> bool:
-        return NotImplemented if (theirs := self._comparable(other)) is None else self.version <= theirs
+        return NotImplemented if (theirs := self._comparable(other)) is None else self._rank() <= theirs
 
     def __gt__(self, other: object) -> bool:
-        return NotImplemented if (theirs := self._comparable(other)) is None else self.version > theirs
+        return NotImplemented if (theirs := self._comparable(other)) is None else self._rank() > theirs
 
     def __ge__(self, other: object) -> bool:
-        return NotImplemented if (theirs := self._comparable(other)) is None else self.version >= theirs
+        return NotImplemented if (theirs := self._comparable(other)) is None else self._rank() >= theirs
 
-    def _comparable(self, other: object) -> int | None:
-        """Return the version of another token of this cluster; None for any other type."""
+    def _rank(self) -> tuple[int, int]:
+        return self.version, 0
+
+    def _comparable(self, other: object) -> tuple[int, int] | None:
+        """Return the rank of another token of this cluster; None for any other type."""
         if not isinstance(other, FencingToken):
             return None
         if other.cluster_id != self.cluster_id:
@@ -82,4 +90,28 @@ class FencingToken:
                 f"{self} and {other} are of different clusters, and neither is newer: "
                 "compare cluster_id first, and have an operator say which cluster is the right one"
             )
-        return other.version
+        return other._rank()
+
+
+@dataclass(frozen=True, slots=True)
+class LockToken(FencingToken):
+    """The token of one grant of a lock. One view has many, so compare whole tokens or their 32 bytes."""
+
+    serial: int = 0
+    """Orders the grants within a version, from 1 on."""
+
+    def __post_init__(self) -> None:
+        FencingToken.__post_init__(self)
+        if not isinstance(self.serial, int) or not 0 < self.serial < 1 << 8 * _VERSION_BYTES:
+            raise TokenError(
+                f"invalid fencing token of a lock: expected a serial from 1, not {self.serial!r}"
+            )
+
+    def __str__(self) -> str:
+        return f"{self.cluster_id}:{self.version}.{self.serial}"
+
+    def __bytes__(self) -> bytes:
+        return FencingToken.__bytes__(self) + self.serial.to_bytes(_VERSION_BYTES, "big")
+
+    def _rank(self) -> tuple[int, int]:
+        return self.version, self.serial

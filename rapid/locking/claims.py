@@ -1,0 +1,189 @@
+"""The locks that one member holds and waits for. They are the record; the grantor's table is a copy."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from rapid.errors import NotExecuted, Overloaded, RapidError, StateError
+from rapid.log import log
+from rapid.transport.mailbox import Mailbox
+from rapid.work.state import END_BEFORE
+from rapid.work.wakeup import Wakeup
+
+if TYPE_CHECKING:
+    from rapid.overlay.member import Endpoint
+    from rapid.protocol.outputs import LeaseRenewed
+    from rapid.runtime.lease_client import LeaseClient
+
+CLAIMS_LIMIT = 10_000
+"""The most locks that one block holds and waits for."""
+PARK = 2.0
+"""Seconds after which a poll is answered without news."""
+BUSY = "busy"
+"""The verdict on a claim that does not wait. A grant is a token; any other text is an overload."""
+
+
+@dataclass(eq=False, slots=True)
+class Tenure:
+    """The time for which a process has one node id in one cluster."""
+
+    identity: list[str]
+    until: float = -inf
+    session: tuple[float, ...] = ()
+    """The newest session that was answered."""
+
+
+@dataclass(eq=False, slots=True)
+class Claim:
+    """A request for a lock. ``notify`` is called on the library's thread when a later field changes."""
+
+    name: str
+    limit: int
+    waits: bool
+    notify: Callable[[], object]
+    number: int = 0
+    since: float = 0.0
+    is_sent: bool = False
+    verdict: list[int] | str | RapidError | None = None
+    tenure: Tenure | None = None
+    """The tenure in which the lock was granted."""
+    must_stop: bool = False
+    is_released: bool = False
+    is_confirmed: bool = False
+    """Whether the grantor knows of the release."""
+
+
+class Claims:
+    """Answers the grantor on the library's thread. Any thread may call :meth:`add` and :meth:`release`."""
+
+    def __init__(self, client: LeaseClient, loop: asyncio.AbstractEventLoop) -> None:
+        self._client, self._clock = client, client.member.environment.clock
+        self._library = Mailbox(loop)
+        self._lock = threading.RLock()
+        self._number = client.member.environment.random.getrandbits(48)  # unlike an earlier block's
+        self._tenure = Tenure([])
+        self._lapse: asyncio.TimerHandle | None = None
+        self._news: dict[int, Claim] = {}
+        self._unconfirmed: list[Claim] = []
+        self.all: dict[int, Claim] = {}
+        self.changed = Wakeup()
+        self.end: RapidError | None = None
+        """The error for further claims, once the block has begun to end."""
+
+    def add(self, claim: Claim) -> None:
+        with self._lock:
+            if self.end is not None:
+                raise StateError(str(self.end))
+            if len(self.all) >= CLAIMS_LIMIT:
+                self._client.member.count("locks_refused")
+                raise Overloaded(f"this member holds or awaits {CLAIMS_LIMIT} locks, which is the limit")
+            claim.number = self._number = self._number + 1
+            claim.since = self._clock()
+            self.all[claim.number] = self._news[claim.number] = claim
+        self._library.post(self.changed.fire)
+
+    def release(self, claim: Claim) -> None:
+        """Give a lock up, or withdraw the request for it."""
+        with self._lock:
+            claim.is_released = True
+            if self.all.pop(claim.number, None) and claim.is_sent:
+                self._news[claim.number] = claim
+            elif not claim.is_sent:
+                self._news.pop(claim.number, None)
+        self._library.post(self.changed.fire)
+
+    def stop(self, error: RapidError) -> None:
+        """Refuse all claims that wait, and have the holders stop."""
+        with self._lock:
+            self.end = self.end or error
+            for claim in tuple(self.all.values()):
+                claim.verdict = claim.verdict or StateError(str(self.end))
+                claim.must_stop = True
+                claim.notify()
+        self.changed.fire()
+
+    async def close(self) -> None:
+        """Wait for the holders, because a member without the block counts as holding nothing."""
+        while not self._client.closed and any(claim.tenure for claim in self.all.copy().values()):
+            await self.changed.wait(PARK)
+        self._tenure.session = (inf,)  # ends the grantor's poll
+        self.changed.fire()
+
+    def renew(self, event: LeaseRenewed) -> None:
+        tenure = self._find_tenure()
+        tenure.until = max(tenure.until, event.until)
+        if self._lapse is not None:
+            self._lapse.cancel()
+        self._lapse = self._library.loop.call_later(self._time_left(), self._interrupt)
+
+    async def answer(self, sender: Endpoint, payload: bytes) -> bytes:
+        """Take the grantor's verdicts. Answer a poll with all claims in a new session, and then with news."""
+        identity, numbers, polls, verdicts = json.loads(payload)
+        tenure, session = self._find_tenure(), tuple(numbers)
+        self._check_session(tenure, identity, session)
+        if verdicts:
+            self._take(verdicts, tenure)
+        if not polls:
+            return b""
+        is_new, tenure.session = session != tenure.session, session
+        if is_new:
+            self.changed.fire()
+        else:
+            confirmed, self._unconfirmed = self._unconfirmed, []
+            for claim in confirmed:
+                claim.is_confirmed = True
+                claim.notify()
+            await self.changed.until(lambda: self._news or tenure.session != session, self._clock() + PARK)
+            self._check_session(self._find_tenure(), identity, session)
+        with self._lock:
+            news, self._news = self._news.values(), {}
+            gone = [claim for claim in news if claim.is_released]
+            listed = [claim for claim in (self.all.values() if is_new else news) if not claim.is_released]
+            for claim in listed:
+                claim.is_sent = True
+        self._unconfirmed += gone
+        rows = [(one.number, one.name, one.limit, one.waits, one.tenure is not None) for one in listed]
+        return json.dumps([is_new, [claim.number for claim in gone], rows]).encode()
+
+    def _check_session(self, tenure: Tenure, identity: list[str], session: tuple[int, ...]) -> None:
+        if identity != tenure.identity or session < tenure.session:
+            raise NotExecuted("it has another identity, or follows a later grantor")
+
+    def _take(self, verdicts: list[Any], tenure: Tenure) -> None:
+        if self._time_left() <= 0:
+            raise NotExecuted("it has no lease")  # the grantor sends them again
+        granted = 0
+        with self._lock:
+            for number, verdict in verdicts:
+                if (claim := self.all.get(number)) is not None and claim.verdict is None:
+                    claim.tenure = None if isinstance(verdict, str) else tenure
+                    claim.verdict = verdict
+                    granted += claim.tenure is not None
+                    claim.notify()
+        self._client.member.count("locks_granted", granted)
+
+    def _time_left(self) -> float:
+        return self._tenure.until - END_BEFORE * self._client.durations.held - self._clock()
+
+    def _find_tenure(self) -> Tenure:
+        view = self._client.view
+        assert view is not None, "a block is entered after the start"
+        if (identity := [view.cluster_id, self._client.member.node_id.hex()]) != self._tenure.identity:
+            self._interrupt()
+            self._tenure = Tenure(identity)
+        return self._tenure
+
+    def _interrupt(self) -> None:
+        lost = [claim for claim in self.all.copy().values() if claim.tenure and not claim.must_stop]
+        for claim in lost:
+            claim.must_stop = True
+            claim.notify()
+        if lost:
+            self._client.member.count("locks_lost", len(lost))
+            log.warning("held locks are lost with the lease", count=len(lost), item=lost[0].name)

@@ -1,0 +1,206 @@
+"""What a user of ``rapid.locks`` can rely on, beyond the rules of the proof."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import gc
+import pickle
+import threading
+
+import pytest
+
+import rapid
+from rapid import blocking
+from rapid.locking import claims, table
+from rapid.testing import virtual
+from tests.locking.stage import Stage
+
+
+@virtual
+async def test_a_lock_can_be_tried_and_costs_no_view_change(network):
+    stage = Stage(network)
+    _, a, b = await stage.start(3)
+    version = a.view.version
+    for _ in range(20):
+        async with stage.blocks[a].try_hold("x") as held:
+            assert (held.name, held.valid) == ("x", True)
+            async with stage.blocks[b].try_hold("x") as refused:
+                assert refused is None
+        assert not held.valid
+        async with stage.blocks[b].hold("x", timeout=0) as later:  # a release is in force when it returns
+            assert later.token > held.token
+            with pytest.raises(rapid.WaitTimeout, match="is held"):
+                async with stage.blocks[a].hold("x", timeout=0):
+                    pass
+    assert a.view.version == version
+    assert a.stats["locks_granted"] == 20
+    gc.collect()
+    assert not [one for one in gc.get_objects() if isinstance(one, table.Entry | table._Lock)]
+
+
+@virtual
+async def test_the_next_holder_starts_within_four_seconds_of_a_kill(network):
+    stage = Stage(network)
+    first, _, b, c, _ = await stage.start(5)
+    await stage.acquire(c)
+    for killed, following in ((c, first), (first, b)):
+        waiter = stage.request(following)
+        await network.crash(killed)
+        await stage.granted(waiter, within=4)
+
+
+@virtual
+async def test_hung_applications_delay_nobody_and_keep_their_locks(network):
+    stage = Stage(network)
+    first, _, b = await stage.start(3)
+    holder = await stage.acquire(first)
+    network.block(first, 20)
+    await stage.acquire(b, "other", within=0.1)
+    await asyncio.sleep(21)
+    assert holder.holds
+
+
+@virtual
+async def test_a_member_that_leaves_cancels_its_holders_and_frees_their_locks_at_once(network):
+    stage = Stage(network)
+    first, a, _ = await stage.start(3)
+    await network.add()  # a member without the block
+    holder, waiter, refused = await stage.acquire(first), stage.request(a), stage.request(first)
+    await asyncio.sleep(0.1)
+    leaving = network.spawn(first, first.leave())
+    await stage.granted(waiter, within=1.9)
+    await leaving
+    assert isinstance(holder.error, rapid.LeaseLost)
+    assert isinstance(refused.error, rapid.StateError)
+    stage.check()
+
+
+@virtual
+async def test_a_closed_member_ends_its_holders_and_its_block(network):
+    stage = Stage(network)
+    _, a, _ = await stage.start(3)
+    holder = await stage.acquire(a, step=100)
+    await a.close()
+    stage.exits[a].set()
+    await network.until(lambda: a not in stage.blocks, timeout=0.5)
+    assert isinstance(holder.error, rapid.LeaseLost)
+
+
+@virtual
+async def test_a_restart_with_state_frees_the_locks_of_the_earlier_process(network):
+    stage = Stage(network)
+    _, a, b = await stage.start(3, durable=True)
+    await stage.acquire(a)
+    waiter = stage.request(b)
+    again = await network.restart(a)
+    await stage.granted(waiter, within=4)
+    await network.until(lambda: again in stage.blocks)
+    await stage.acquire(again, "other", within=4)
+
+
+@virtual
+async def test_nested_locks_are_lost_with_one_error_and_leave_the_task_uncancelled(network):
+    stage = Stage(network)
+    _, a, _ = await stage.start(3)
+    locks = stage.blocks[a]
+
+    async def nest():
+        async with locks.hold("x"), locks.hold("y"):
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(0.1):
+                    await asyncio.sleep(1)
+            await asyncio.gather(asyncio.sleep(0), asyncio.sleep(0.1))
+            network.partition(a)
+            await asyncio.sleep(10)
+
+    with pytest.raises(rapid.LeaseLost, match="'x' is lost"):
+        await nest()
+    assert asyncio.current_task().cancelling() == 0
+    with pytest.raises(rapid.WaitTimeout, match="no grantor"):
+        async with locks.try_hold("x"):
+            pass
+
+
+@virtual
+async def test_requests_past_a_limit_are_refused_at_once(network, monkeypatch):
+    monkeypatch.setattr(claims, "CLAIMS_LIMIT", 3)
+    monkeypatch.setattr(table, "WAITERS_LIMIT", 2)
+    stage = Stage(network)
+    _, a, b = await stage.start(3)
+    await stage.acquire(a)
+    *waiting, fourth_claim = [stage.request(a) for _ in range(3)]
+    await asyncio.sleep(0.01)
+    third_waiter = stage.request(b)
+    await asyncio.sleep(0.01)
+    assert [one.error for one in waiting] == [None, None]
+    assert [type(one.error) for one in (fourth_claim, third_waiter)] == [rapid.Overloaded] * 2
+    assert a.stats["locks_refused"] == b.stats["locks_refused"] == 1
+
+
+@virtual
+async def test_misuse_is_explained(network):
+    member = await network.add()
+    with pytest.raises(rapid.StateError, match="not entered"):
+        rapid.locks(member).hold("x")
+    async with rapid.locks(member) as locks, rapid.locks(member, "other") as separate:
+        for arguments in ({"name": 7}, {"name": "é" * 128}, {"limit": 0}, {"timeout": "soon"}):
+            with pytest.raises(rapid.SettingsError, match=f"^{next(iter(arguments))}"):
+                locks.hold(**{"name": "x"} | arguments)
+        with pytest.raises(rapid.StateError, match="already in locks"):
+            async with rapid.locks(member):
+                pass
+        async with locks.hold("\ud800\n", timeout="20s"), separate.hold("\ud800\n", timeout=1):
+            pass
+    with pytest.raises(rapid.StateError, match="has ended"):
+        async with locks.hold("x"):
+            pass
+    async with rapid.locks(member) as again, again.hold("x", timeout=4) as held:
+        assert held.valid
+
+
+def test_tokens_of_locks_are_fencing_tokens():
+    view, later = (rapid.FencingToken("ab" * 16, version) for version in (9, 10))
+    tokens = [view, rapid.LockToken(view.cluster_id, 9, 2), rapid.LockToken(view.cluster_id, 9, 256), later]
+    backwards = tokens[::-1]
+    assert sorted(backwards) == sorted(backwards, key=bytes) == tokens
+    for token in tokens:
+        assert rapid.FencingToken.parse(str(token)) == rapid.FencingToken.from_bytes(bytes(token)) == token
+        assert pickle.loads(pickle.dumps(token)) == token
+    assert dataclasses.asdict(view) == {"cluster_id": view.cluster_id, "version": 9}
+    with pytest.raises(rapid.TokenError):
+        rapid.LockToken.parse(str(view))
+
+
+def test_threads_take_turns_and_are_told_to_stop():
+    inside, tokens, errors, holds = [], [], [], threading.Event()
+
+    def take_turns():
+        for _ in range(10):
+            with locks.hold("x", timeout=60) as held:
+                inside.append(held)
+                with locks.try_hold("x") as refused:
+                    errors.extend(filter(None, [refused, len(inside) - 1]))
+                tokens.append(inside.pop().token)
+
+    def hold_until_stopped():
+        try:
+            with locks.hold("x", timeout=60) as held:
+                holds.set()
+                held.stop.wait(60)
+        except rapid.LeaseLost as error:
+            errors.append(type(error))
+
+    with blocking.Cluster("127.0.0.1:0", settings=rapid.Settings.local(lease=4)) as cluster:
+        with blocking.locks(cluster) as locks:
+            threads = [threading.Thread(target=take_turns) for _ in range(3)]
+            for thread in threads:
+                thread.start()
+            for thread in threads:
+                thread.join()
+            (stopped := threading.Thread(target=hold_until_stopped)).start()
+            assert holds.wait(60)
+        stopped.join()
+    assert errors == [rapid.LeaseLost]
+    assert tokens == sorted(set(tokens))
+    assert len(tokens) == 30

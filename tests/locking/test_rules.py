@@ -1,0 +1,345 @@
+"""Each rule of docs/locks.md has a story, which passes, and fails with a bug planted in that rule."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import json
+
+import pytest
+
+import rapid
+from rapid.locking import block, claims, grantor, table
+from rapid.testing import VirtualNetwork
+from rapid.work.supervisor import Supervisor
+from tests.locking.stage import Stage
+
+
+async def a_lock_survives_its_grantor(stage, patch):
+    first, a, b, _ = await stage.start(4)
+    holder, waiter = await stage.acquire(b), stage.request(a)
+    await stage.network.crash(first)
+    await stage.acquire(a, "other", within=4)
+    await asyncio.sleep(1)
+    stage.check()
+    assert holder.holds
+    await stage.finish(holder)
+    await stage.granted(waiter, within=0.1)
+
+
+async def a_removed_holder_still_has_its_lease(stage, patch):
+    _, a, b = await stage.start(3)
+    holder, waiter = await stage.acquire(b), stage.request(a)
+    stage.network.partition(b)
+    await stage.network.until(lambda: a.view.size == 2)
+    assert holder.holds
+    await stage.granted(waiter)
+    await asyncio.sleep(1)
+    stage.check()
+    assert isinstance(holder.error, rapid.LeaseLost)
+
+
+async def a_holder_is_removed_before_the_next_grantor_begins(stage, patch):
+    first, a, b, *_ = await stage.start(5)
+    await stage.acquire(b)
+    await stage.network.crash(first)
+    waiter = stage.request(a)
+    await asyncio.sleep(24)  # the holder has renewed its lease in the new view
+    stage.network.partition(b)
+    await stage.network.until(lambda: a.view.size == 3)
+    assert stage.grantor() is not a
+    await stage.granted(waiter)
+    await asyncio.sleep(1)
+
+
+async def a_grant_of_the_former_grantor_arrives_late(stage, patch):
+    arrives, answer = asyncio.Event(), claims.Claims.answer
+    first = late = None
+
+    async def delayed(self, sender, payload):
+        if late and (sender, self._client) == (first.endpoint, late.lease_client) and json.loads(payload)[3]:
+            await arrives.wait()
+        return await answer(self, sender, payload)
+
+    patch.setattr(claims.Claims, "answer", delayed)
+    first, a, b = await stage.start(3)
+    late = b
+    slow = stage.request(b)
+    await asyncio.sleep(0.1)
+    quick = stage.request(a)
+    stage.exits[first].set()
+    await stage.granted(quick)
+    arrives.set()
+    await asyncio.sleep(1)
+    stage.check()
+    await stage.finish(quick)
+    await stage.granted(slow, within=0.1)
+
+
+async def the_next_grantor_does_not_know_a_joiner(stage, patch):
+    """The grantor is slow to stop after a view has replaced it, and its successor is slow to see the next."""
+    first, a, b = await stage.start(3)
+    catch_up, enter, follow, missed = asyncio.Event(), Supervisor._enter_view, grantor.Views.follow, []
+
+    async def enter_late(self, view, **options):
+        if self._client is first.lease_client:
+            await catch_up.wait()
+        await enter(self, view, **options)
+
+    def follow_late(self, change):
+        if self.client is a.lease_client and change.view.size > 3 and not catch_up.is_set():
+            missed.append((self, change))
+        else:
+            follow(self, change)
+
+    patch.setattr(Supervisor, "_enter_view", enter_late)
+    patch.setattr(grantor.Views, "follow", follow_late)
+    stage.exits[first].set()
+    await stage.network.until(lambda: a.view.offering("singleton", "rapid.locks:").size == 2)
+    joiner = await stage.network.add(app=stage.app)
+    await stage.network.until(lambda: joiner in stage.blocks)
+    waiter = stage.request(joiner)
+    await asyncio.sleep(3)
+    holder = await stage.acquire(b)
+    await asyncio.sleep(1)
+    stage.check()
+    catch_up.set()
+    for views, change in missed:
+        views.client.member.call(lambda views=views, change=change: follow(views, change))
+    await stage.finish(holder)
+    await stage.granted(waiter, within=1)
+
+
+async def an_evicted_holder_joins_again(stage, patch):
+    _, a, b = await stage.start(3)
+    before, seen = b.node_id, []
+
+    async def ignore_the_loss():
+        with pytest.raises(rapid.LeaseLost):  # noqa: PT012
+            async with stage.blocks[b].hold("x") as held:
+                seen.append(held)
+                with pytest.raises(asyncio.CancelledError):
+                    await asyncio.Event().wait()
+                await asyncio.sleep(60)
+
+    stubborn = stage.network.spawn(b, ignore_the_loss())
+    await stage.network.until(lambda: seen)
+    stage.network.partition(b)
+    await stage.acquire(a)
+    stage.network.heal()
+    await stage.network.until(lambda: b.node_id != before)
+    await stage.acquire(b, "other")
+    assert not stubborn.done()
+    assert not seen[0].valid, "too many holders: the new lease counts for the old lock"
+    await stubborn
+    assert b.stats["exclusive_overruns"] == 1
+
+
+async def the_host_of_a_holder_sleeps(stage, patch):
+    _, a, b = await stage.start(3)
+    holder, waiter = await stage.acquire(b, step=0.001), stage.request(a)
+    stage.network.suspend(b, sleep=True)
+    await stage.granted(waiter)
+    stage.network.partition(b)
+    stage.network.resume(b)
+    await asyncio.sleep(3)
+    stage.check()
+    assert isinstance(holder.error, rapid.LeaseLost)
+
+
+async def a_body_waits_while_its_lease_ends(stage, patch):
+    *_, b = await stage.start(3)
+    holder = await stage.acquire(b, step=100)
+    stage.network.partition(b)
+    await stage.network.until(lambda: not holder.held.valid)
+    assert isinstance(holder.error, rapid.LeaseLost), "not cancelled in time"
+    assert (b.stats["locks_lost"], b.stats["exclusive_overruns"]) == (1, 0)
+
+
+async def a_block_ends_under_a_slow_holder(stage, patch):
+    _, a, b = await stage.start(3)
+    working = []
+
+    async def clean_up_slowly():
+        with pytest.raises(rapid.LeaseLost, match="block of locks has ended"):  # noqa: PT012
+            async with stage.blocks[b].hold("x"):
+                working.append(b)
+                try:
+                    await asyncio.Event().wait()
+                finally:
+                    await asyncio.sleep(5)
+                    working.clear()
+
+    task = stage.network.spawn(b, clean_up_slowly())
+    await stage.network.until(lambda: working)
+    stage.exits[b].set()
+    await stage.acquire(a, within=6)
+    assert not working, "too many holders"
+    await task
+
+
+async def requests_are_given_up(stage, patch):
+    _, a, b = await stage.start(3)
+    holder = await stage.acquire(a)
+    timed_out = stage.request(b, timeout=0.5)
+    await timed_out.task
+    assert isinstance(timed_out.error, rapid.WaitTimeout)
+    await stage.finish(holder)
+    for delay in range(12):  # before the request is sent, on its way, and with the grant on its way
+        cancelled = stage.request(b)
+        await asyncio.sleep(delay * 0.0002)
+        cancelled.task.cancel()
+        await stage.finish(await stage.acquire(a, within=0.1))
+
+
+async def a_release_is_lost(stage, patch):
+    answer, loses = claims.Claims.answer, []
+
+    async def lossy(self, sender, payload):
+        response = await answer(self, sender, payload)
+        if loses and response and json.loads(response)[1]:
+            raise rapid.OutcomeUnknown(loses.pop())
+        return response
+
+    patch.setattr(claims.Claims, "answer", lossy)
+    _, a, b = await stage.start(3)
+    holder, waiter = await stage.acquire(a), stage.request(b)
+    loses.append("the connection broke")
+    await stage.finish(holder)
+    await stage.granted(waiter, within=0.5)
+    assert not loses
+
+
+async def waiters_queue_up(stage, patch):
+    members = await stage.start(3)
+    holds = [await stage.acquire(members[0])]
+    for member in members * 2:
+        holds.append(stage.request(member))
+        await asyncio.sleep(0.01)
+    for hold in holds:
+        await stage.granted(hold, within=0.1)
+        await stage.finish(hold)
+
+
+async def limits_differ(stage, patch):
+    a, b, c = await stage.start(3)
+    shared = [await stage.acquire(one, limit=3) for one in (a, b, c)]
+    alone = stage.request(a)
+    await asyncio.sleep(0.2)
+    fourth = stage.request(b, limit=3)
+    for hold in shared:
+        await stage.finish(hold)
+    await stage.granted(alone, within=0.1)
+    await asyncio.sleep(0.2)
+    stage.check()
+    await stage.finish(alone)
+    await stage.granted(fourth, within=0.1)
+
+
+async def the_grantor_begins_again_in_one_version(stage, patch):
+    first, a, _ = await stage.start(3)
+    for _ in range(5):
+        await stage.finish(await stage.acquire(a))
+    version = first.view.version
+    stage.network.suspend(*stage.blocks)
+    await asyncio.sleep(2)
+    stage.network.resume(*stage.blocks)
+    assert (await stage.acquire(a)).held.token.version == version
+
+
+def plant(owner, name, create):
+    return lambda patch: patch.setattr(owner, name, create(getattr(owner, name)))
+
+
+def then(step):
+    """Return a bug that runs ``step`` after a method."""
+    return lambda real: lambda self, *arguments: (real(self, *arguments), step(self, *arguments))[0]
+
+
+def keep_the_tenure(real):
+    def find(self):
+        self._tenure.identity = [self._client.view.cluster_id, self._client.member.node_id.hex()]
+        return real(self)
+
+    return find
+
+
+def forget_only_peers(real):
+    async def forget(self, peer):
+        return self._mark_heard(None) if peer is None else await real(self, peer)
+
+    return forget
+
+
+def hide_the_release(self, claim):
+    if claim.tenure is None:
+        self._news.pop(claim.number, None)
+
+
+def queue_first(self, entry):
+    if (lock := self._locks.get(entry.name)) and entry in lock.queue:
+        lock.queue.move_to_end(entry, last=False)
+
+
+def count_grants_from_one(real):
+    def tell(self, peer, number, refusal):
+        real(self, peer, number, refusal)
+        peer.verdicts[number][1] = next(vars(self).setdefault("grants", itertools.count(1)))
+
+    return tell
+
+
+async def nothing(*_):
+    pass
+
+
+Claims, Grantor, Views = claims.Claims, grantor.Grantor, grantor.Views
+TWO, STUCK = "too many holders", "no grant within"
+RULES = {
+    "survey": (a_lock_survives_its_grantor, 2, TWO,
+        plant(Grantor, "__init__", then(lambda self, _: self._table.open()))),
+    "outwait": (a_removed_holder_still_has_its_lease, 30, TWO,
+        plant(Views, "outwait_removed", lambda _: nothing)),
+    "outwait-earlier": (a_holder_is_removed_before_the_next_grantor_begins, 30, TWO,
+        plant(Grantor, "_forget", forget_only_peers)),
+    "session": (a_grant_of_the_former_grantor_arrives_late, 2, TWO,
+        plant(Claims, "_check_session", lambda _: lambda *_: None)),
+    "term": (the_next_grantor_does_not_know_a_joiner, 30, TWO,
+        plant(Views, "is_in_term", lambda _: lambda self, token: self.newest.version >= token.version)),
+    "tenure": (an_evicted_holder_joins_again, 2, TWO, plant(Claims, "_find_tenure", keep_the_tenure)),
+    "stop-step": (the_host_of_a_holder_sleeps, 2, TWO,
+        plant(block._Guard, "_precede_step", lambda _: lambda self: None)),
+    "stop-timer": (a_body_waits_while_its_lease_ends, 2, "not cancelled in time",
+        plant(Claims, "_interrupt", lambda _: lambda self: None)),
+    "absence": (a_block_ends_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),
+    "withdraw": (requests_are_given_up, 2, STUCK, plant(Claims, "release", then(hide_the_release))),
+    "resume": (a_release_is_lost, 2, STUCK,
+        plant(Grantor, "_apply", lambda real: lambda self, peer, _, *rest: real(self, peer, False, *rest))),
+    "order": (waiters_queue_up, 2, STUCK, plant(table.Table, "add", then(queue_first))),
+    "room": (limits_differ, 2, TWO,
+        plant(table._Lock, "has_room", lambda _: lambda self, entry: self.holders.total() < entry.limit)),
+    "token": (the_grantor_begins_again_in_one_version, 2, "does not rise",
+        plant(Grantor, "_tell", count_grants_from_one)),
+}  # fmt: skip
+
+
+def tell(story, lease, patch):
+    async def main(network):
+        await story(stage := Stage(network), patch)
+        stage.check()
+
+    VirtualNetwork(rapid.Settings.lan(lease=lease), seed=1, time_limit=600).run(main)
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_the_rule_holds(rule, monkeypatch):
+    tell(*RULES[rule][:2], monkeypatch)
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_a_bug_in_the_rule_is_found(rule, monkeypatch):
+    story, lease, symptom, plant_bug = RULES[rule]
+    plant_bug(monkeypatch)
+    with pytest.raises(AssertionError) as failure:
+        tell(story, lease, monkeypatch)
+    assert symptom in str(failure.value)
