@@ -21,7 +21,8 @@ def processes():
 
 
 def uvicorn(servers, port, count):
-    return servers.uvicorn("census", port, "--workers", count, "--timeout-worker-healthcheck", 60)
+    # more than the default, for a busy machine; the parent waits as long for a worker killed in a check
+    return servers.uvicorn("census", port, "--workers", count, "--timeout-worker-healthcheck", 15)
 
 
 def gunicorn(servers, port, count):
@@ -44,7 +45,7 @@ async def test_the_service_comes_back(start, count, tmp_path):
 
     def living():
         try:
-            pids = httpx2.get(f"http://127.0.0.1:{port}/", trust_env=False).json()
+            pids = httpx2.get(f"http://127.0.0.1:{port}/", trust_env=False, verify=False).json()
         except httpx2.TransportError:
             return None
         return pids if len(pids) == count and dead.isdisjoint(pids) else None
@@ -60,3 +61,40 @@ async def test_the_service_comes_back(start, count, tmp_path):
         servers.kill(server)
         start(servers, port, count)
         await until(living, "a new service")
+
+
+SITE = """
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+
+settings.configure(INSTALLED_APPS=["jobs"])
+application = get_wsgi_application()
+"""
+COMMAND = """
+import os
+from django.core.management import BaseCommand
+
+class Command(BaseCommand):
+    def handle(self, **options):
+        with open("ticks", "a") as ticks:
+            print(os.getpid(), file=ticks)
+"""
+
+
+async def test_the_schedule_of_a_django_site_outlives_its_worker(tmp_path):
+    (hooks,) = (
+        block.code for block in python(ROOT / "docs" / "workers.md") if "def post_worker" in block.code
+    )
+    (tmp_path / "gunicorn.conf.py").write_text(hooks.replace('cron="0 3 * * *"', "every=1"))
+    (tmp_path / "mysite.py").write_text(SITE)
+    (commands := tmp_path / "jobs" / "management" / "commands").mkdir(parents=True)
+    (commands / "clearsessions.py").write_text(COMMAND)
+    (ticks := tmp_path / "ticks").touch()
+    with Servers(tmp_path) as servers:
+        options = ("--workers", 2, "--timeout", 60, "--bind", f"127.0.0.1:{free_port()}")
+        server = servers.start(sys.executable, "-m", "gunicorn", *options, "mysite")
+        await until(lambda: len(ticks.read_text().split()) > 2, "three ticks")
+        os.kill(int(owner := ticks.read_text().split()[-1]), signal.SIGKILL)
+        await until(lambda: ticks.read_text().split()[-1] != owner, "a tick on another worker")
+        server.terminate()
+        await until(lambda: server.poll() == 0, "an orderly end")
