@@ -197,3 +197,22 @@ async def test_a_drain_has_a_long_lease_by_default(network):
     async with rapid.shards(member, ["a"], forever, drain=drain) as block:
         await network.until(lambda: block.running, timeout=100)
     assert drained == ["a"]
+
+
+@virtual(settings=rapid.Settings(lease=4))
+async def test_a_voter_that_is_back_in_its_seat_after_a_suspension_delays_no_failover(network):
+    members = await network.start(3, durable=True)
+    for member in members:
+        Held(network, member, counters(member))
+    client = await Client.start(network)
+    await client.expect_all(within=10)
+    _, stopped, victim = members
+    network.suspend(stopped)
+    await network.until(lambda: stopped.endpoint not in client.member.view)
+    await asyncio.sleep(4)
+    network.resume(stopped)
+    await network.until(lambda: stopped.endpoint in client.member.view)
+    await asyncio.sleep(1)
+    await network.crash(victim)
+    await network.until(lambda: victim.endpoint not in client.member.view)
+    assert (await client.add())[1] < 4.6

@@ -153,9 +153,10 @@ class Ledger:
     def watch_owners(self, replica):
         """Note whom a member's view names for each state that is on its way."""
         for (name, shard), terms in self.terms.items():
-            last = next((term for term in reversed(terms) if term.is_restored), None)
-            if last and last.is_moving and (owner := replica.find_owner(name, shard)):
-                last.named[str(owner)] = None
+            # each cluster has a state of its own
+            for last in {term.token.cluster_id: term for term in terms if term.is_restored}.values():
+                if last.is_moving and (owner := replica.find_owner(name, shard)):
+                    last.named[str(owner)] = None
 
     # calls
 

@@ -65,6 +65,10 @@ class Absence:
             self._begin(due)
             self._end(now)
 
+    def end_wait(self) -> None:
+        """Stop waiting after a suspension: each majority has a voter that stayed, and waits if it must."""
+        self._waits_until = -inf
+
     def follow(self, mine: Configuration, now: float) -> bool:
         """Follow the quorum and the agreed values after an input; return whether there is a new write."""
         if self._context.quorum_lost:
