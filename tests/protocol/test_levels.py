@@ -8,7 +8,7 @@ import pytest
 
 from rapid.errors import StateError
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import PROTOCOL_LEVEL, NodeId
+from rapid.overlay.member import PACKED_OFFERS, PROTOCOL_LEVEL, NodeId
 from rapid.protocol.outputs import JoinFailed
 from rapid.simulation import World
 
@@ -110,3 +110,31 @@ def test_a_rolling_upgrade_needs_no_second_cluster() -> None:
     world.update("new3:1", votes=False)
     world.run(3.0)
     assert view(world, "new0:1").voter_count == 4
+
+
+PACKED = {PACKED_OFFERS: "x" * 20_000}
+
+
+def test_packed_offers_wait_for_the_last_member_that_cannot_read_them() -> None:
+    world = cluster(4, 3, 4)
+    world.update("m0:7400", metadata=PACKED)
+    world.run(5.0)
+    assert not view(world, "m2:7400").has_packed_offers
+    world.leave("m1:7400")
+    world.run(10.0)
+    assert view(world, "m2:7400").has_packed_offers
+
+
+@pytest.mark.parametrize("head_start", [-0.1, -0.05, 0.0, 0.05, 3.0])
+def test_no_view_has_packed_offers_and_a_member_that_cannot_read_them(head_start: float) -> None:
+    world = cluster(4, 4, 4)
+    world.after(0.1, lambda: world.update("m0:7400", metadata=PACKED))
+    world.after(0.1 + head_start, lambda: world.start([world.add("old:1", level=3)]))
+    world.run(40.0)
+    last = view(world, "m1:7400")
+    assert last.has_packed_offers is (last.level == 4)
+    if head_start > 1:
+        [failed] = [
+            event for _, event in world.hosts[-1].processes[0].events if isinstance(event, JoinFailed)
+        ]
+        assert "very many blocks" in failed.reason

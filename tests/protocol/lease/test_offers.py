@@ -1,15 +1,37 @@
 """Offers survive the metadata, and the leases that they announce decide what members hold and wait for."""
 
+import zlib
+from base64 import b85encode
 from random import Random
 
 import pytest
 
+from rapid.errors import MetadataError
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import (
+    METADATA_LIMIT,
+    PACKED_LIMIT,
+    PACKED_OFFERS,
+    ClusterId,
+    Endpoint,
+    Member,
+    NodeId,
+    checked_metadata,
+)
 from rapid.protocol.lease.drift import at_least
 from rapid.protocol.lease.durations import Durations
-from rapid.protocol.lease.offers import OFFERS, Offer, encode_offers, read_offers
+from rapid.protocol.lease.offers import (
+    OFFERS,
+    UNPACKED_LIMIT,
+    Offer,
+    encode_offers,
+    has_offers,
+    pack_offers,
+    read_offers,
+    select_offers,
+    shorten,
+)
 from rapid.protocol.lease.own_lease import OwnLease
 from rapid.protocol.messages import Lease
 
@@ -82,3 +104,40 @@ def test_a_shortened_lease_is_renewed_in_time_while_the_long_one_runs_out():
             keeper, request = lease.ask(now)
             lease.answered(Lease(keeper, view.cluster_id, 1, request.number, 0.0, False, False), now)
     assert now > 24.0
+
+
+def named(count, length):
+    rng = Random(count)
+    return [Offer("singleton", rng.randbytes(length // 2).hex(), 2.0) for _ in range(count)]
+
+
+@pytest.mark.parametrize(("count", "length", "is_whole"), [(1000, 32, True), (1000, 100, False)])
+def test_packed_offers_are_found_by_their_names(count, length, is_whole):
+    offers = named(count, length)
+    metadata = checked_metadata({"full": "x" * (METADATA_LIMIT - 4), PACKED_OFFERS: pack_offers(offers)})
+    read = read_offers(metadata)
+    assert has_offers(Member(Endpoint("a", 1), NodeId(bytes(16)), metadata))
+    assert (set(read) == set(offers)) is is_whole
+    assert all(len(select_offers(read, "singleton", offer.name)) == 1 for offer in offers)
+    assert select_offers(read, "shards", offers[0].name) == select_offers(read, "singleton", "other") == []
+
+
+def test_a_name_is_shortened_once_and_only_when_it_is_long():
+    assert shorten("x" * 17) == "x" * 17
+    for name in ("x" * 18, "€" * 6, "\ud800" * 6):
+        assert shorten(shorten(name)) == shorten(name) != name
+        assert shorten(name).startswith("#")
+
+
+def test_too_many_offers_are_refused():
+    with pytest.raises(MetadataError, match=r"^4000 blocks take \d+ bytes, and the limit is 32768$"):
+        pack_offers(named(4000, 32))
+    with pytest.raises(MetadataError, match="the limit is 32768"):
+        checked_metadata({PACKED_OFFERS: "x" * (PACKED_LIMIT + 1)})
+
+
+def test_an_invalid_or_inflating_packed_value_offers_nothing():
+    huge = encode_offers([Offer("singleton", "x" * UNPACKED_LIMIT, 2.0)]).encode()
+    for text in ("", '"', "abcde", *(b85encode(zlib.compress(data)).decode() for data in (b"\xff", huge))):
+        assert read_offers({PACKED_OFFERS: text}) == ()
+    assert read_offers({}) == ()
