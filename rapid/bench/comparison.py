@@ -7,6 +7,7 @@ import statistics
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from rapid.bench.experiments import NOISE
 from rapid.bench.phases import split_sequences
 from rapid.bench.results import FAULTS, VALUES
 from rapid.bench.runs import Run
@@ -19,7 +20,7 @@ HEADLINES = {
     "churn": "seconds per restart",
     "crash": "seconds until all survivors agree",
     "freeze": "seconds until all survivors agree",
-    **dict.fromkeys(FAULTS, "healthy members removed by others"),
+    **dict.fromkeys((*FAULTS, *NOISE), "healthy members removed by others"),
 }
 """The number that ranks the systems in each experiment. Smaller is better."""
 _BOOTSTRAP = "seconds until all see all"

@@ -12,7 +12,7 @@ from typing import Protocol
 from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.bench.addresses import free_addresses
 from rapid.bench.meter import Moment, measure
-from rapid.bench.network import Direction, Network
+from rapid.bench.network import Direction, Network, inbound
 from rapid.bench.store import HostRecord
 from rapid.errors import RapidError
 
@@ -59,6 +59,9 @@ class Deployment(Protocol):
 
     def drop(self, address: str, direction: Direction, percent: int) -> None:
         """Drop this percentage of the faulty process's packets in one direction, unknown to the senders."""
+
+    def drop_everywhere(self, percent: int) -> None:
+        """Drop this percentage of the packets on every link; 0 ends that. Only on a single machine."""
 
     def heal(self, address: str) -> None:
         """Drop no more packets of the faulty process."""
@@ -108,6 +111,10 @@ class LocalDeployment:
     def drop(self, address: str, direction: Direction, percent: int) -> None:
         assert self._network is not None, "the experiment declares that it needs one"
         self._network.drop(direction(self._hosts[address], percent=percent))
+
+    def drop_everywhere(self, percent: int) -> None:
+        assert self._network is not None, "the experiment declares that it needs one"
+        self._network.drop(*([inbound(*self._network.hosts, percent=percent)] if percent else []))
 
     def heal(self, address: str) -> None:
         assert self._network is not None, "the experiment declares that it needs one"

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from rapid.agent.fleet import AgentProcess
-from rapid.bench.faults import flipflop, loss
+from rapid.bench.faults import flipflop, loss, noise
 from rapid.bench.network import inbound, outbound
 from rapid.bench.trial import RESTARTED, Trial
 
@@ -130,6 +130,9 @@ SEQUENCES = {
 }
 """Experiments that share one cluster, since starting its processes costs more than most of them."""
 
+NOISE = {"noise-20": 20, "noise-30": 30}
+"""The experiments with loss on all links, and its percentage."""
+
 EXPERIMENTS = {
     "bootstrap": Experiment("N processes join at once", bootstrap, ("settle",)),
     COLD: Experiment("N processes are started at once, and join", bootstrap_cold, ("settle",)),
@@ -145,6 +148,10 @@ EXPERIMENTS = {
     "flipflop-out": Experiment(
         "nothing comes from one, again and again", flipflop(outbound), ("settle", "fault", "period"), True
     ),
+    **{
+        name: Experiment(f"every link loses {percent} %", noise(percent), ("settle", "fault"), True)
+        for name, percent in NOISE.items()
+    },
     "lifecycle": Experiment(
         "bootstrap, idle and crash on one cluster",
         _chain(SEQUENCES["lifecycle"]),
@@ -157,7 +164,8 @@ EXPERIMENTS = {
     ),
 }
 GROUPS = {
-    "all": tuple(name for name in EXPERIMENTS if name not in SEQUENCES),
+    "all": tuple(name for name in EXPERIMENTS if name not in (*SEQUENCES, *NOISE)),
+    "noise": tuple(NOISE),
     "loss": ("loss-in", "loss-out"),
     "flipflop": ("flipflop-in", "flipflop-out"),
 }

@@ -1,6 +1,6 @@
-"""Experiments with a network fault at one member, to see which members are removed because of it.
+"""Experiments that lose the packets of one member or of all, to see which members are removed.
 
-Only that member's packets are lost, and no sender is notified.
+No sender is notified of the loss.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ from rapid.bench.trial import Trial
 
 PERCENT = 80
 """The percentage of packets that ``loss`` drops."""
+RECOVERY = 90
+"""The most seconds that ``noise`` waits for a whole cluster after the repair."""
 
 
 def loss(direction: Direction) -> Callable[[Trial, Mapping[str, float]], Awaitable[None]]:
@@ -44,6 +46,27 @@ def flipflop(direction: Direction) -> Callable[[Trial, Mapping[str, float]], Awa
             left -= span
             is_broken = not is_broken
         await _heal(trial, options)
+
+    return run
+
+
+def noise(percent: int) -> Callable[[Trial, Mapping[str, float]], Awaitable[None]]:
+    """Drop this percentage of the packets on every link, for ``fault`` seconds."""
+
+    async def run(trial: Trial, options: Mapping[str, float]) -> None:
+        await trial.form()
+        await trial.wait(options["settle"], "settling")
+        trial.drop_everywhere(percent)
+        await trial.wait(options["fault"], f"{percent} % loss on all links")
+        trial.measure("healed")
+        trial.deployment.drop_everywhere(0)
+        # a removal may still follow the repair, and a cluster that stays split is a result too
+        await trial.wait(options["settle"], "settling")
+        for _ in range(RECOVERY):
+            if all(agent.size == trial.nodes for agent in trial.members):
+                break
+            await trial.wait(1.0, "recovering")
+        trial.measure("settled")
 
     return run
 

@@ -7,7 +7,7 @@ import statistics
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
-from rapid.bench.experiments import COLD
+from rapid.bench.experiments import COLD, NOISE
 from rapid.bench.results import FAULTS
 from rapid.bench.runs import Run
 from rapid.bench.sections import Cell, Section
@@ -44,6 +44,7 @@ OVER_SIZES = {
     **dict.fromkeys(
         FAULTS, ("others that removed it, %", "view changes of another, most", "removals of healthy members")
     ),
+    **dict.fromkeys(NOISE, ("healthy members removed by others", "seconds from the repair until whole")),
 }
 BEGIN = {
     "bootstrap": "released",
@@ -51,7 +52,7 @@ BEGIN = {
     "crash": "killed",
     "freeze": "killed",
     "churn": "restart",
-    **dict.fromkeys(FAULTS, "struck"),
+    **dict.fromkeys((*FAULTS, *NOISE), "struck"),
 }
 _WIDE = 20
 """The ratio of the largest to the smallest time above which the axis is logarithmic."""

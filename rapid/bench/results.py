@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from statistics import fmean
 
-from rapid.bench.experiments import COLD
+from rapid.bench.experiments import COLD, NOISE
 from rapid.bench.rings import most_rings
-from rapid.bench.runs import Moment, Run, Time
+from rapid.bench.runs import Moment, Process, Run, Time
 from rapid.bench.trial import FAULTY, SERVER
 from rapid.errors import RapidError
 
@@ -169,6 +169,32 @@ def fault(run: Run) -> Values:
     }
 
 
+def noise(run: Run) -> Values:
+    """Return how many members were removed, all of them healthy, and how soon the cluster was whole again."""
+    struck, healed = run.at("struck"), run.at("healed")
+    if struck is None or healed is None:
+        return {}
+    members = run.members()
+    removed = {name for process in members for at, name in process.removals if at >= struck.at}
+    sizes = [size for process in members for at, size in process.views if at >= struck.at]
+    return {
+        "healthy members removed by others": len(removed),
+        "least size": min([run.nodes, *sizes]),
+        "whole again (1) or not (0)": float(all(process.views[-1][1] == run.nodes for process in members)),
+        **_last(
+            "seconds from the repair until whole",
+            [_whole_after(one, run.nodes, healed.at) for one in members],
+        ),
+        **_cost(run, "struck", "healed"),
+    }
+
+
+def _whole_after(process: Process, size: int, healed: float) -> Time:
+    """Return the seconds from the repair until the process had this size for good; None if it did not."""
+    final = list(takewhile(lambda view: view[1] == size, reversed(process.views)))
+    return max(0.0, final[-1][0] - healed) if final else None
+
+
 def _rings(run: Run, faulty: str) -> Values:
     """Return the most rings on which the faulty member observed any one member. Only for Rapid."""
     if not run.system.startswith("rapid"):
@@ -185,6 +211,7 @@ VALUES: dict[str, Callable[[Run], Values]] = {
     "idle": idle,
     "churn": churn,
     **dict.fromkeys(FAULTS, fault),
+    **dict.fromkeys(NOISE, noise),
 }
 TIMES: dict[str, Callable[[Run], list[Time]]] = {
     "bootstrap": bootstrap_times,

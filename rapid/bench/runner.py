@@ -10,12 +10,12 @@ from collections.abc import Iterable
 from rapid.agent.fleet import Overdue
 from rapid.bench import simulated
 from rapid.bench.deployment import HostError
-from rapid.bench.experiments import EXPERIMENTS
+from rapid.bench.experiments import EXPERIMENTS, NOISE
 from rapid.bench.origin import Origin
 from rapid.bench.peers import named
 from rapid.bench.progress import Progress
 from rapid.bench.store import FAILED, INTERRUPTED, MISSING, OK, SPOILED, Plan, Store
-from rapid.bench.testbed import Testbed
+from rapid.bench.testbed import LocalTestbed, Testbed
 from rapid.bench.trial import Trial
 from rapid.errors import RapidError
 
@@ -81,6 +81,8 @@ def _execute(
     problem = testbed.missing.get(plan.system)
     if problem is None and EXPERIMENTS[plan.experiment].networks and testbed.fault_obstacle is not None:
         problem = f"no network to break: {testbed.fault_obstacle}"
+    if problem is None and plan.experiment in NOISE and not isinstance(testbed, LocalTestbed):
+        problem = "loss on all links needs one machine: run it without --inventory"
     if problem is not None:
         store.end(store.begin(session, plan), MISSING, problem)
         return MISSING, problem

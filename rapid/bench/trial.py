@@ -181,6 +181,13 @@ class Trial:
         assert self._faulty is not None, "the cluster was formed with a faulty member"
         self.deployment.drop(self._faulty, direction, percent)
 
+    def drop_everywhere(self, percent: int) -> None:
+        """Drop this percentage of the packets on every link. Records the moment ``struck``."""
+        for agent in self.members:
+            agent.may_end = True  # a library may end a process that it finds cut off
+        self.measure("struck")
+        self.deployment.drop_everywhere(percent)
+
     def heal(self) -> None:
         """Drop no more packets."""
         assert self._faulty is not None, "the cluster was formed with a faulty member"

@@ -93,7 +93,8 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
     names = [
         *((name, experiment.what) for name, experiment in EXPERIMENTS.items()),
         ("loss, flipflop", "both directions of each"),
-        ("all", "all of these"),
+        ("noise", "both rates of loss on every link"),
+        ("all", "all of these, except noise"),
     ]
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.epilog = "\n".join(["experiments:", *(f"  {name:<16}{what}" for name, what in names)])

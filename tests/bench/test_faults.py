@@ -17,7 +17,7 @@ from rapid.bench.matrix import Matrix
 from rapid.bench.network import obstacle
 from rapid.bench.peers import named
 from rapid.bench.report import write
-from rapid.bench.results import FAULTS, fault, fault_times
+from rapid.bench.results import FAULTS, fault, fault_times, noise
 from rapid.bench.runner import run_plans
 from rapid.bench.runs import load
 from rapid.bench.store import MISSING, OK, SCHEMA, Plan, Process, Store
@@ -53,8 +53,32 @@ def values(file: Path, *removals: Removals) -> dict[str, float]:
 
 
 def test_exactly_the_fault_experiments_need_networks() -> None:
-    assert [name for name, experiment in EXPERIMENTS.items() if experiment.networks] == list(FAULTS)
+    assert [name for name, experiment in EXPERIMENTS.items() if experiment.networks] == [
+        *FAULTS,
+        *GROUPS["noise"],
+    ]
     assert (*GROUPS["loss"], *GROUPS["flipflop"]) == FAULTS
+
+
+def test_noise_counts_every_removal_and_the_time_until_the_last_return(tmp_path: Path) -> None:
+    def result(file: Path, last: tuple[tuple[float, int], ...]) -> dict[str, float]:
+        views = [((2.0, 3), (15.0, 2), (23.0, 3), (40.0, 3)), ((2.0, 3), (15.0, 2), *last), ((2.0, 3),)]
+        processes = [
+            Process(name, "joiner", 1.0, None, number, views[number], ((15.0, C),) if name != C else ())
+            for number, name in enumerate((A, B, C))
+        ]
+        moments = [moment("struck", 10.0, {0: 1.0}), moment("healed", 20.0, {0: 2.0})]
+        with Store(file) as store:
+            run = store.begin(store.session(ORIGIN), Plan("noise-30", "rapid", "1", 3, 1, (("fault", 10.0),)))
+            store.end(run, OK, None, processes, moments)
+        return noise(only(file))
+
+    whole = result(tmp_path / "whole", ((24.5, 3),))
+    assert (whole["healthy members removed by others"], whole["least size"]) == (1, 2)
+    assert (whole["whole again (1) or not (0)"], whole["seconds from the repair until whole"]) == (1, 4.5)
+    split = result(tmp_path / "split", ())
+    assert split["whole again (1) or not (0)"] == 0
+    assert "seconds from the repair until whole" not in split
 
 
 class TestBlame:
