@@ -95,7 +95,7 @@ def longest_pause(configuration: Configuration, settings: Settings) -> float:
 
     It grows with the members per voter, so that a voter gets about one such message per ``probe_interval``.
     """
-    intervals = min(configuration.size / configuration.voter_count, LONGEST_PAUSE)
+    intervals = min(configuration.size / max(1, configuration.voter_count), LONGEST_PAUSE)
     return max(settings.quorum_timeout / ATTEMPTS_PER_TIMEOUT, intervals * settings.probe_interval)
 
 

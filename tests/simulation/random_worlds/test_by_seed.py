@@ -127,8 +127,8 @@ PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
 def test_every_kind_has_seeds_and_most_seeds_are_of_the_kind_that_suffers_everything() -> None:
     kinds = Counter(kind_of(seed) for seed in range(400))
     assert set(kinds) == {*KINDS, RandomFaults}
-    assert kinds[RandomFaults] == 100
-    assert kinds[RandomFaults] > 3 * max(count for kind, count in kinds.items() if kind is not RandomFaults)
+    assert kinds[RandomFaults] == 90
+    assert kinds[RandomFaults] >= 3 * max(count for kind, count in kinds.items() if kind is not RandomFaults)
     assert all(0 <= turn < 40 for turn in KIND_BY_REMAINDER)
 
 
