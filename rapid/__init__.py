@@ -67,6 +67,7 @@ if TYPE_CHECKING:
     from rapid.runtime.feed import Changes
     from rapid.runtime.lease import Lease
     from rapid.transport.tls import TLS
+    from rapid.views.lock_status import LockStatus
     from rapid.work.schedule import schedule
     from rapid.work.schedule_status import ScheduleStatus
     from rapid.work.shards import shards
@@ -85,6 +86,8 @@ else:
             from rapid.locking.block import locks as found
         elif name == "HeldLock":
             from rapid.locking.request import HeldLock as found
+        elif name == "LockStatus":
+            from rapid.views.lock_status import LockStatus as found
         elif name == "messages":
             from rapid.messaging.block import messages as found
         elif name == "schedule":
@@ -133,6 +136,7 @@ __all__ = [
     "Lease",
     "LeaseLost",
     "LeaveTimeout",
+    "LockStatus",
     "LockToken",
     "Member",
     "MemberState",

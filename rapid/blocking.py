@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from rapid.runtime.health_checks import HealthCheck
     from rapid.runtime.seeds import SeedProvider
     from rapid.transport.tls import TLS
+    from rapid.views.lock_status import LockStatus
     from rapid.views.work_status import WorkStatus
     from rapid.work.on_thread import OnThread
     from rapid.work.placed_changes import Place
@@ -138,7 +139,7 @@ class Cluster:
         *,
         metadata: Mapping[str, str] | None = None,
         votes: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> View:
         """As :meth:`rapid.Cluster.update`."""
         return self._run(lambda: self._cluster.update(metadata=metadata, votes=votes, timeout=timeout))
@@ -208,9 +209,13 @@ class Cluster:
         """As :attr:`rapid.Cluster.work`; it never blocks."""
         return self._cluster.work
 
-    def survey_work(self, timeout: float = 2.0) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
+    def survey_work(self, timeout: Duration = 2.0) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
         """As :meth:`rapid.Cluster.survey_work`."""
         return self._run(lambda: self._cluster.survey_work(timeout))
+
+    def survey_locks(self, timeout: Duration = 2.0) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
+        """As :meth:`rapid.Cluster.survey_locks`."""
+        return self._run(lambda: self._cluster.survey_locks(timeout))
 
     def schedules(self, timeout: Duration = 2.0) -> tuple[ScheduleStatus, ...]:
         """As :meth:`rapid.Cluster.schedules`."""
@@ -228,7 +233,7 @@ class Cluster:
         self,
         size: int | None = None,
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         predicate: Callable[[View], bool] | None = None,
     ) -> View:
         """As :meth:`rapid.Cluster.wait_for`; the predicate is called on this thread."""

@@ -59,6 +59,7 @@ if TYPE_CHECKING:
     from rapid.runtime.member_run import MemberRun
     from rapid.runtime.seeds import SeedProvider
     from rapid.transport.tls import TLS
+    from rapid.views.lock_status import LockStatus
     from rapid.views.work_status import WorkStatus
     from rapid.work.schedule_status import ScheduleStatus
 
@@ -725,6 +726,15 @@ class Cluster:
         from rapid.runtime.survey import survey
 
         return await survey(run.calls, members, timeout)
+
+    async def survey_locks(
+        self,
+        timeout: Duration = 2.0,  # noqa: ASYNC109 - as above
+    ) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
+        """Ask each member in :class:`rapid.locks` what it holds and awaits; as :meth:`survey_work`."""
+        from rapid.locking.survey import survey
+
+        return await survey(self._require_member().calls, self.view, require_seconds("timeout", timeout))
 
     async def schedules(self, timeout: Duration = 2.0) -> tuple[ScheduleStatus, ...]:  # noqa: ASYNC109 - as above
         """Return the status of each schedule that has a record in the cluster, by name.

@@ -28,6 +28,7 @@ SURFACE = {
     "Lease",
     "LeaseLost",
     "LeaveTimeout",
+    "LockStatus",
     "LockToken",
     "Member",
     "MemberState",

@@ -7,7 +7,7 @@ import json
 import secrets
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
-from dataclasses import fields, replace
+from dataclasses import asdict, fields, replace
 from datetime import datetime
 from typing import Any, Protocol
 
@@ -38,6 +38,7 @@ from rapid.errors import (
 )
 from rapid.integrations.health import Question, answer, problems
 from rapid.overlay.member import Endpoint, NodeId
+from rapid.views.lock_status import LockStatus
 from rapid.views.status import MemberStatus
 from rapid.views.view import View, ViewChange
 from rapid.views.work_status import WorkStatus
@@ -67,6 +68,7 @@ class AgentControl(Protocol):
 
     async def update(self, metadata: Mapping[str, str | None], votes: bool | None) -> View: ...
     async def survey_work(self) -> Mapping[Endpoint, tuple[WorkStatus, ...] | None]: ...
+    async def survey_locks(self) -> Mapping[Endpoint, tuple[LockStatus, ...] | None]: ...
     async def schedules(self) -> tuple[ScheduleStatus, ...]: ...
     async def change_schedule(self, name: str, *, delete: bool) -> None: ...
     async def leave(self) -> None: ...
@@ -109,6 +111,7 @@ class Admin:
                 Route("/view", self.view),
                 Route("/views", self.views),
                 Route("/work", self.work),
+                Route("/locks", self.locks),
                 Route("/schedules", self.schedules),
                 Route("/alerts", self.alerts),
                 Route("/why", self.why),
@@ -168,6 +171,15 @@ class Admin:
             return JSONResponse(answer)
         except StateError as problem:
             return _error_response(503, str(problem))
+
+    async def locks(self, request: Request) -> Response:
+        try:
+            found = await self._member.survey_locks()
+        except StateError as problem:
+            return _error_response(503, str(problem))
+        rows = [asdict(one) | {"endpoint": str(at)} for at, locks in found.items() for one in locks or ()]
+        rows.sort(key=lambda row: (row["block"], row["name"], row["token"] is None, -row["seconds"]))
+        return JSONResponse({"locks": rows, "silent": [str(at) for at in found if found[at] is None]})
 
     async def schedules(self, request: Request) -> Response:
         try:

@@ -598,6 +598,8 @@ function workItem(statuses) {
   const most = field => Math.max(...statuses.map(status => status[field]));
   const owners = statuses.filter(status => status.running).map(status => status.endpoint);
   const where = statuses[0].kind === "singleton" ? (owners.length ? ["runs on ", ...owners.map(link)] : ["does not run"])
+    : statuses[0].kind === "locks" ? [`${sum("running")} held, ${sum("owned") - sum("running")} waiting`,
+      ...owners.slice(0, 5).flatMap(owner => [" ", link(owner)])]
     : [`${sum("running")} of ${plural(most("items"), "shard")} run on ${plural(owners.length, "member")}`];
   const problems = [most("unassigned") && `${most("unassigned")} without a worker`, sum("failing") && `${sum("failing")} failing`,
     sum("hung") && `hung on ${plural(sum("hung"), "member")}`].filter(Boolean);

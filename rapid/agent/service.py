@@ -20,6 +20,7 @@ from rapid.detection.failure_detector import WindowedDetector
 from rapid.errors import WITHOUT_SSL, LeaveTimeout, SettingsError, StateError, WaitTimeout
 from rapid.overlay.configuration import Configuration as Membership
 from rapid.overlay.member import Endpoint, NodeId
+from rapid.views.lock_status import LockStatus
 from rapid.views.status import MemberStatus
 from rapid.views.view import View
 from rapid.views.work_status import WorkStatus
@@ -155,6 +156,10 @@ class AgentService:
     async def survey_work(self) -> Mapping[Endpoint, tuple[WorkStatus, ...] | None]:
         """See :meth:`rapid.Cluster.survey_work`."""
         return await self._cluster.survey_work()
+
+    async def survey_locks(self) -> Mapping[Endpoint, tuple[LockStatus, ...] | None]:
+        """See :meth:`rapid.Cluster.survey_locks`."""
+        return await self._cluster.survey_locks()
 
     async def schedules(self) -> tuple[ScheduleStatus, ...]:
         """See :meth:`rapid.Cluster.schedules`."""

@@ -47,7 +47,7 @@ class Workers:
 
     def add(self, endpoint: Endpoint, blocks: Iterable[Offer | WorkStatus]) -> None:
         """Record that a member is in these blocks."""
-        for block in blocks:
+        for block in (one for one in blocks if one.kind != "locks"):  # views name only their singleton
             self._offered[block.kind, block.name] = endpoint
             self._abandoned.pop((block.kind, block.name), None)
 

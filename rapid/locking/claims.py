@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from rapid.errors import NotExecuted, Overloaded, RapidError, StateError
 from rapid.log import log
 from rapid.transport.mailbox import Mailbox
+from rapid.views.token import LockToken
 from rapid.work.state import END_BEFORE
 from rapid.work.wakeup import Wakeup
 
@@ -57,6 +58,12 @@ class Claim:
     is_released: bool = False
     is_confirmed: bool = False
     """Whether the grantor knows of the release."""
+
+    @property
+    def token(self) -> LockToken | None:
+        if self.tenure is None or not isinstance(self.verdict, list):
+            return None
+        return LockToken(self.tenure.identity[0], *self.verdict)
 
 
 class Claims:
@@ -163,7 +170,7 @@ class Claims:
             for number, verdict in verdicts:
                 if (claim := self.all.get(number)) is not None and claim.verdict is None:
                     claim.tenure = None if isinstance(verdict, str) else tenure
-                    claim.verdict = verdict
+                    claim.verdict, claim.since = verdict, self._clock()
                     granted += claim.tenure is not None
                     claim.notify()
         self._client.member.count("locks_granted", granted)

@@ -6,8 +6,9 @@ import logging
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import suppress
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from rapid.arguments import require_whole
 from rapid.durations import Duration, to_seconds
@@ -35,9 +36,8 @@ class HeldLock(Lease):
     def __init__(self, claim: Claim, service: Service) -> None:
         tenure, client = claim.tenure, service.client
         assert tenure is not None, "it was granted"
-        assert isinstance(claim.verdict, list), "it was granted"
         super().__init__(lambda: -inf if claim.is_released or client.closed else tenure.until, client)
-        self._token = LockToken(tenure.identity[0], *claim.verdict)
+        self._claim = claim
         self.name: str = claim.name
         """The name of the lock."""
         self.stop: threading.Event = Stop(Lease(self._until, client))
@@ -46,7 +46,7 @@ class HeldLock(Lease):
     @property
     def token(self) -> LockToken:
         """The fencing token of this grant, which is greater than all earlier ones for the name."""
-        return self._token
+        return cast("LockToken", self._claim.token)
 
 
 class Request:
@@ -133,6 +133,7 @@ class Entrance:
 
 
 def _check_name(name: object, limit: int = NAME_LIMIT) -> str:
-    if not isinstance(name, str) or len(name) > limit or len(name.encode(errors="replace")) > limit:
-        raise SettingsError("name", f"{name!r:.80}; take text of at most {limit} bytes, such as a hash")
-    return name
+    with suppress(UnicodeEncodeError):
+        if isinstance(name, str) and len(name) <= limit and len(name.encode()) <= limit:
+            return name
+    raise SettingsError("name", f"{name!r:.80}; take text of at most {limit} bytes in UTF-8, such as a hash")

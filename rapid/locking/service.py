@@ -63,7 +63,9 @@ class Service:
     def status(self) -> WorkStatus:
         claims = self.claims.all.copy().values()
         held = tuple(claim.name for claim in claims if claim.tenure)
-        return WorkStatus("locks", self._name, len(claims), len(held), len(held), held[:SAMPLE], 0, 0, False)
+        return WorkStatus(
+            "locks", self._name, len(claims), len(claims), len(held), held[:SAMPLE], 0, 0, False
+        )
 
     def _start(self) -> None:
         self._main = self._loop.create_task(self._run())
@@ -118,4 +120,7 @@ class Service:
 
     async def _list(self, sender: Endpoint, payload: bytes) -> bytes:
         now, claims = self.client.member.environment.clock(), self.claims.all.copy().values()
-        return json.dumps([(c.name, c.limit, c.tenure and c.verdict, now - c.since) for c in claims]).encode()
+        rows = [
+            (self._name, one.name, one.limit, one.token and str(one.token), now - one.since) for one in claims
+        ]
+        return json.dumps(rows).encode()

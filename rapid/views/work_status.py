@@ -13,7 +13,8 @@ class WorkStatus:
     """One singleton or one block of shards on one member; see :attr:`rapid.Cluster.work`."""
 
     kind: str
-    """``"shards"`` or ``"singleton"``."""
+    """``"shards"``, ``"singleton"`` or ``"locks"``. Of locks, ``items`` and ``owned`` count this member's
+    requests, and ``running`` the granted ones."""
     name: str
     """The name of the block."""
     items: int

@@ -144,13 +144,19 @@ async def test_misuse_is_explained(network):
     with pytest.raises(rapid.StateError, match="not entered"):
         rapid.locks(member).hold("x")
     async with rapid.locks(member) as locks, rapid.locks(member, "other") as separate:
-        for arguments in ({"name": 7}, {"name": "é" * 128}, {"limit": 0}, {"timeout": "soon"}):
+        for arguments in (
+            {"name": 7},
+            {"name": "\ud800"},
+            {"name": "é" * 128},
+            {"limit": 0},
+            {"timeout": "soon"},
+        ):
             with pytest.raises(rapid.SettingsError, match=f"^{next(iter(arguments))}"):
                 locks.hold(**{"name": "x"} | arguments)
         with pytest.raises(rapid.StateError, match="already in locks"):
             async with rapid.locks(member):
                 pass
-        async with locks.hold("\ud800\n", timeout="20s"), separate.hold("\ud800\n", timeout=1):
+        async with locks.hold("\0é\n", timeout="20s"), separate.hold("\0é\n", timeout=1):
             pass
     with pytest.raises(rapid.StateError, match="has ended"):
         async with locks.hold("x"):

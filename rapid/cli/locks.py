@@ -1,0 +1,42 @@
+"""``rapid locks``: lists who holds and who awaits each lock, through a running agent."""
+
+from __future__ import annotations
+
+import argparse
+import json
+
+from rapid.agent.printable import printable
+from rapid.agent.table import table
+from rapid.cli import remote
+
+
+def configure(parser: argparse.ArgumentParser) -> None:
+    """Declare the options of ``rapid locks``."""
+    parser.description = "List the holders and the waiters of each lock in the agent's cluster."
+    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="only names that begin so")
+    remote.configure(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run the command. The exit status is described in its epilog."""
+
+    def ask(agent: remote.AgentClient) -> None:
+        answer = agent.get("/locks")
+        answer["locks"] = [row for row in answer["locks"] if row["name"].startswith(args.prefix)]
+        print(json.dumps(answer) if args.json else as_text(answer))
+
+    return remote.talk("locks", args, ask)
+
+
+def as_text(answer: remote.Answer) -> str:
+    """Format the locks as a table, and name the members that did not answer."""
+    cells = [
+        [
+            *(row["block"], row["name"], "holds" if row["token"] else "waits", row["endpoint"]),
+            *(f"{row['seconds']:.1f}", str(row["limit"]), row["token"] or ""),
+        ]
+        for row in answer["locks"]
+    ]
+    lines = table(["BLOCK", "NAME", "STATE", "MEMBER", "SECONDS", "LIMIT", "TOKEN"], cells) if cells else []
+    lines += [printable(f"no answer from {endpoint}") for endpoint in answer["silent"]]
+    return "\n".join(lines) or "no such lock is held or awaited"

@@ -1,0 +1,21 @@
+"""The status of a request for a lock."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class LockStatus:
+    """A lock that one member holds or awaits; see :meth:`rapid.Cluster.survey_locks`."""
+
+    block: str
+    """The name of the block of locks."""
+    name: str
+    """The name of the lock."""
+    limit: int
+    """The most holders that this request tolerates."""
+    token: str | None
+    """The text of the :class:`LockToken`; None while the request waits."""
+    seconds: float
+    """The time since the grant or, while it waits, since the request."""

@@ -1,0 +1,198 @@
+"""Random worlds of locks: python -m tests.locking.worlds --seeds 0-4999 --jobs 2.
+
+Clients on every member hold, try, time out and cancel, while members crash, leave, join, sleep and are cut
+off. The faults prefer the grantor and the holders.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import logging
+import multiprocessing
+import sys
+from collections import Counter
+from contextlib import nullcontext, suppress
+from random import Random
+
+import rapid
+from rapid.testing import VirtualNetwork
+from tests.locking.stage import Hold, Stage
+from tests.worlds.__main__ import parse_seeds
+
+LIMITS = {"a": [1], "b": [1], "pair": [2], "mixed": [1, 3, 3]}
+FAULTS = (
+    "kill",
+    "power",
+    "partition",
+    "one_way",
+    "suspend",
+    "sleep",
+    "hang",
+    "leave",
+    "reenter",
+    "join",
+    "slow",
+)
+
+
+class World(Stage):
+    def __init__(self, network):
+        super().__init__(network)
+        self.random, self.members, self.counts = network.random, [], Counter()
+        self.is_busy, self.clients = True, {}
+
+    async def app(self, cluster):
+        while not cluster.lease_client.closed and cluster.status.state is not rapid.MemberState.LEAVING:
+            await super().app(cluster)
+            await asyncio.sleep(self.random.choice([0.001, 0.5, 3]))
+
+    async def join(self):
+        address = self.network.address()
+        self.network.drift(address, self.random.choice([0.91, 1, 1, 1.09]))
+        member = await self.network.add(address, app=self.app)
+        self.members.append(member)
+        self.clients[member] = [self.network.spawn(member, self.use(member)) for _ in range(2)]
+
+    async def use(self, member):
+        random = self.random
+        while self.is_busy:
+            await asyncio.sleep(random.expovariate(2))
+            if member not in self.blocks:
+                continue
+            name = random.choice(list(LIMITS))
+            hold = Hold(member, name, random.choice(LIMITS[name]))
+            try:
+                async with asyncio.timeout(random.choice([None, None, None, 0.001, 0.02, 1])):
+                    await self.work(hold, random.choice([None, None, 0, 0.01, 2]))
+            except (TimeoutError, rapid.LeaseLost, rapid.StateError) as error:
+                self.counts[type(error).__name__] += 1
+                hold.error = error
+
+    async def work(self, hold, patience):
+        async with self.blocks[hold.member].hold(hold.name, limit=hold.limit, timeout=patience) as hold.held:
+            self.holds.append(hold)
+            hold.began = hold.last_step = self.network.now
+            try:
+                for _ in range(self.random.choice([1, 2, 10, 80])):
+                    await asyncio.sleep(0.1)
+                    hold.last_step = self.network.now
+            finally:
+                hold.ended = self.network.now
+
+    async def settle(self):
+        def is_whole(member):
+            view = member.view
+            return member.status.is_ready and view.size == len(view.offers) == len(self.members)
+
+        await self.network.until(lambda: all(map(is_whole, self.members)))
+        # progress: each member gets a lock of its own
+        for member in self.members:
+            await self.network.until(lambda member=member: member in self.blocks)
+            await self.finish(await self.acquire(member, "probe", within=100))
+
+    async def strike(self, fault):
+        network, random = self.network, self.random
+        holders = [hold.member for hold in self.holds if hold.holds]
+        likely = [one for one in (self.grantor(), self.grantor(), *holders[-2:]) if one in self.members]
+        victim, pause = (
+            random.choice([*likely, random.choice(self.members)]),
+            random.choice([0.3, 1.7, 4, 14]),
+        )
+        self.counts[fault] += 1
+        if fault in ("kill", "power", "leave"):
+            self.members.remove(victim)
+            if fault == "leave":
+                with suppress(rapid.LeaveTimeout):
+                    await network.spawn(victim, victim.leave())
+            await network.crash(victim, silent=fault == "power")
+            self.blocks.pop(victim, None)
+        if fault in ("kill", "power", "leave", "join"):
+            await self.join()
+        elif fault == "reenter":
+            self.exits[victim].set()
+            await network.until(lambda: not self.exits[victim].is_set())
+        elif fault == "hang":
+            network.block(victim, pause)
+            await asyncio.sleep(pause)
+        elif fault in ("suspend", "sleep"):
+            network.suspend(victim, sleep=fault == "sleep")
+            await asyncio.sleep(pause)
+            network.resume(victim)
+        else:
+            other = random.choice([one for one in self.members if one is not victim])
+            if fault == "partition":
+                network.partition(victim)
+            elif fault == "one_way":
+                network.cut(*random.sample([victim, other], 2))
+            else:
+                network.link(victim, other, latency=(0.05, 0.6))
+            await asyncio.sleep(pause)
+            network.heal()
+            network.link(victim, other, latency=(0.0002, 0.001))
+
+    async def run(self, network):
+        random = self.random
+        network.link(latency=random.choice([(0.0002, 0.001), (0.005, 0.03)]))
+        for _ in range(size := random.choice([3, 3, 4, 5])):
+            await self.join()
+        await self.settle()
+        for _ in range(random.randint(1, 3)):
+            await asyncio.sleep(random.uniform(0, 2))
+            faults = [random.choice(FAULTS)]
+            if random.random() < 0.5:  # a second fault, which must leave a quorum
+                faults.append(random.choice(FAULTS[2:7] if size == 5 else ("join", "hang")))
+            for fault in faults:
+                await self.strike(fault)
+            await self.settle()
+        self.is_busy = False
+        # progress: all who wait without a timeout are served, and no grant is left behind
+        async with asyncio.timeout(150):
+            await asyncio.gather(*(task for member in self.members for task in self.clients[member]))
+        for name in LIMITS:
+            await self.finish(await self.acquire(self.members[0], name, within=20))
+        self.check()
+        overruns = sum(member.stats["exclusive_overruns"] for member in self.members)
+        assert not overruns or self.counts.keys() & {"suspend", "sleep", "hang"}, "a body outlived its lease"
+        self.counts["grants"] = len(self.holds)
+
+
+def run_seed(seed):
+    """Return the seed, its error or None, what occurred, and the hash of its timeline."""
+    lease = Random(seed).choice([2.0, 2.0, 12.0])  # a long lease outlasts its member's removal
+    network = VirtualNetwork(rapid.Settings.lan(lease=lease), seed=seed, time_limit=900)
+    world, failure, logger = World(network), None, logging.getLogger("rapid")
+    disabled, logger.disabled = logger.disabled, True
+    try:
+        network.run(world.run)
+    except Exception as error:
+        failure = error
+    finally:
+        logger.disabled = disabled
+    return seed, failure, world.counts, network.digest
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seeds", type=parse_seeds, default="0-99", help="as 17, 0-99 or 3,5,10-20")
+    parser.add_argument("--jobs", type=int, default=1, help="processes to run them in")
+    parser.add_argument("--timeline", action="store_true", help="raise the first failure, with its events")
+    options = parser.parse_args()
+    occurred, failed = Counter(), 0
+    with (
+        multiprocessing.get_context("spawn").Pool(options.jobs) if options.jobs > 1 else nullcontext() as pool
+    ):
+        for seed, failure, counts, _ in (pool.imap if pool else map)(run_seed, options.seeds):
+            occurred += counts
+            if failure is not None and options.timeline:
+                raise failure
+            if failure is not None:
+                failed += 1
+                print(f"seed {seed}: {failure!r:.300}", flush=True)
+    print("occurred:", ", ".join(f"{name} {count}" for name, count in sorted(occurred.items())))
+    print(f"{failed} of {len(options.seeds)} worlds failed")
+    return int(failed > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
