@@ -13,8 +13,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Self, TypeVar
 
 from rapid import cluster, deprecated
-from rapid.arguments import require_callable, require_timeout
-from rapid.durations import Duration
+from rapid.arguments import require_callable
+from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.locking.blocking import locks
 from rapid.log import log
@@ -239,7 +239,7 @@ class Cluster:
         """As :meth:`rapid.Cluster.wait_for`; the predicate is called on this thread."""
         return self._run(lambda: self._cluster.wait_for(size, timeout=timeout, predicate=predicate))
 
-    def changes(self, timeout: float | None = None) -> Changes:
+    def changes(self, timeout: Duration | None = None) -> Changes:
         """Iterate over the changes, as :meth:`rapid.Cluster.changes` does, waiting for each.
 
         Any number of iterators at once, each for one thread.
@@ -251,7 +251,7 @@ class Cluster:
         Raises:
             StateError: :meth:`start` has not returned.
         """
-        require_timeout(timeout)
+        timeout = to_seconds("timeout", timeout)
         self._cluster.view  # noqa: B018 - refuses when there is none
         return Changes(self._cluster, timeout)
 
@@ -478,7 +478,7 @@ class singleton(_Block):  # noqa: N801 - it reads like a function: with blocking
         """As :meth:`rapid.singleton.owner`; it never blocks."""
         return self._singleton.owner()
 
-    def call(self, payload: bytes, timeout: float | None = 10.0) -> bytes:
+    def call(self, payload: bytes, timeout: Duration | None = 10.0) -> bytes:
         """As :meth:`rapid.singleton.call`."""
         return self._call(lambda: self._singleton.call(payload, timeout))
 
@@ -582,7 +582,7 @@ class shards(_Block, Generic[Key]):  # noqa: N801 - it reads like a function: wi
         """As :meth:`rapid.shards.shard_of`; it never blocks."""
         return self._shards.shard_of(key)
 
-    def call(self, shard: Key, payload: bytes, timeout: float | None = 10.0) -> bytes:
+    def call(self, shard: Key, payload: bytes, timeout: Duration | None = 10.0) -> bytes:
         """As :meth:`rapid.shards.call`."""
         return self._call(lambda: self._shards.call(shard, payload, timeout))
 

@@ -96,7 +96,7 @@ def test_a_running_member_refuses_arguments_that_are_not_valid() -> None:
     with blocking.Cluster(LISTEN, settings=Settings.local()) as started:
         member: Any = started
         calls: list[tuple[Callable[[], object], str]] = [
-            (lambda: member.changes(timeout="1"), "timeout: '1'; take a number of seconds, or None"),
+            (lambda: member.changes(timeout="1x"), "timeout: '1x': expected a number of seconds"),
             (lambda: member.wait_for("3"), "size: '3'; take a whole number"),
             (lambda: member.wait_for(1, timeout="1x"), "timeout: '1x': expected a number"),
             (lambda: member.wait_for(predicate=5), "predicate: 5 cannot be called"),
