@@ -35,6 +35,8 @@ CASES = [
     ("tls", "cryptography", ("-m", "rapid", "certs", "pki", "--host", "a")),
     ("fastapi", "fastapi", ("-c", "import rapid.integrations.fastapi")),
     ("fastapi", "starlette", ("-c", "import rapid.integrations.fastapi")),
+    ("socketio", "socketio", ("-c", "import rapid.integrations.socketio")),
+    ("channels", "channels", ("-c", "import rapid.integrations.channels")),
     ("prometheus", "prometheus_client", ("-c", "import rapid.integrations.prometheus")),
     ("opentelemetry", "opentelemetry", ("-c", "import rapid.integrations.opentelemetry")),
     ("declarative", "ortools", ("-c", "from rapid.declarative import Model")),
