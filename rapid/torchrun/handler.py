@@ -146,34 +146,43 @@ def _call_on_thread(call: Callable[[], Result]) -> Future[Result]:
 
 
 async def _bind(options: Options, local: str | None) -> rapid.Cluster:
-    """Create the member on the first free endpoint of this machine, or else on any port."""
-    member = dict(options.member)
-    if "listen" not in member and "advertise" not in member and member.get("votes", True):
-        for seed in options.seeds:
-            with suppress(OSError, rapid.BindError):
-                address = _resolve(seed.host)
-                socket.create_server(
-                    (address, 0), family=socket.AF_INET6 if ":" in address else socket.AF_INET
-                ).close()
-                if local is None or _resolve(local) == address:
-                    # a machine may resolve its own name to a loopback address
-                    host = address if seed.host in (address, "localhost") else _wildcard(address)
-                    cluster = rapid.Cluster(rapid.Endpoint(host, seed.port), advertise=seed, **member)
-                    await cluster.bind()
-                    return cluster
-    if "listen" not in member:
-        port = str(member.get("advertise")).rpartition(":")[2]
-        member["listen"] = rapid.Endpoint(
-            _wildcard(options.seeds[0].host), int(port) if port.isdigit() else 0
-        )
-    if str(member["listen"]).startswith(("0.0.0.0:", "[::]:")):
-        member.setdefault("advertise", rapid.Endpoint(local, 0) if local else "auto")
-    await (cluster := rapid.Cluster(**member)).bind()
+    """Create the member on the first address that is free."""
+    *preferred, last = _list_addresses(options, local)
+    for addresses in preferred:
+        with suppress(rapid.BindError):
+            await (cluster := rapid.Cluster(**addresses | options.member)).bind()
+            return cluster
+    await (cluster := rapid.Cluster(**last | options.member)).bind()
     return cluster
 
 
-def _resolve(host: str) -> str:
-    return str(min(socket.getaddrinfo(host, 0))[4][0])
+def _list_addresses(options: Options, local: str | None) -> list[dict[str, Any]]:
+    """Return the defaults of ``listen`` and ``advertise``: this machine's endpoints, their port, any port."""
+    given, first = options.member, options.seeds[0]
+    advertise = rapid.Endpoint(local, 0) if local else "auto"
+    if "listen" in given:
+        return [{"advertise": advertise} if given["listen"].startswith(("0.0.0.0:", "[::]:")) else {}]
+    port = given.get("advertise", "").rpartition(":")[2]
+    last = {"listen": (_wildcard(first.host), int(port) if port.isdigit() else 0), "advertise": advertise}
+    if port.isdigit() or not given.get("votes", True):
+        return [last]
+    own: list[dict[str, Any]] = []
+    is_shared = False
+    for seed in options.seeds:
+        with suppress(OSError), socket.socket(*(found := _resolve(seed.host))[:2]) as probe:
+            probe.bind(found[4])
+            is_shared = True  # the endpoints' port is for another process of this machine
+            if local is None or _resolve(local)[4] == found[4]:
+                # a machine may resolve its own name to a loopback address
+                host = found[4][0] if seed.host in (found[4][0], "localhost") else _wildcard(found[4][0])
+                own.append({"listen": (host, seed.port), "advertise": seed})
+    # a voter that returns at the same address lets a cluster recover from the loss of most voters
+    usual = [] if is_shared else [last | {"listen": (_wildcard(first.host), first.port)}]
+    return [*own, *usual, last]
+
+
+def _resolve(host: str) -> Any:
+    return min(socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM))
 
 
 def _wildcard(host: str) -> str:
