@@ -128,7 +128,7 @@ class Cluster:
 
             Such a member stays one when its block or its program ends: it is closed without leaving, so that
             all machines can be shut down and the cluster goes on afterwards. Only :meth:`leave` leaves, and
-            empties the file.
+            empties the file once the others have agreed.
 
             Each member needs a file of its own, on a local disk. It is only for the same address,
             ``cluster_name`` and ``settings.k``. Never put back an older copy: the member would contradict
@@ -340,7 +340,8 @@ class Cluster:
     async def leave(self) -> None:
         """Leave the cluster and close; returns when the others have agreed on a view without this member.
 
-        A member with ``state`` leaves only with this call, which empties its file.
+        A member with ``state`` leaves only with this call, which empties its file once the others have
+        agreed. After a :class:`LeaveTimeout`, start it again and repeat the call.
 
         The member first hands off its exclusive work, which gets its ``handoff_timeout`` in full, and ends
         its singletons; so their functions must not call this. ``settings.leave_timeout`` limits each wait for
