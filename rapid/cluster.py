@@ -40,7 +40,7 @@ from rapid.runtime.advertise import as_advertised
 from rapid.runtime.environment import environment
 from rapid.runtime.feed import Changes, Feed
 from rapid.runtime.lease import Lease, find_lease
-from rapid.runtime.loop_thread import loaded
+from rapid.runtime.loading import loaded
 from rapid.runtime.options import AnyFailureDetector, Options, detector_factory
 from rapid.runtime.seeds import as_seeds, is_wildcard, lookup_timeout, static
 from rapid.runtime.subscription import Callback, Subscription

@@ -104,6 +104,7 @@ COUNTERS: Final[dict[str, str]] = {
     "schedule_conflicts": "Times that another member had another job or rule under the name of a schedule.",
     "work_moved": "Items that this member gave to others because they kept failing here.",
     "event_loop_hangs": "Times that the event loop of a block did not respond for hung_after seconds.",
+    "lease_lapses": "Shards and singletons that were interrupted because their lease came too late.",
     "drains_cut": "Hand-offs whose last calls or drain were cancelled before they had finished.",
     "handoffs": "Items that this member passed directly to their next owner.",
     "handoffs_failed": "Planned hand-offs in which the state did not reach the next owner.",

@@ -37,7 +37,7 @@ _UNITS = {
 _AMOUNT = r"(\d+(?:\.\d*)?|\.\d+)\s*([^\W\d]+)\s*"
 _LONGEST_TEXT = 200
 _CAUSES = (
-    (r"\d,\d", "write a decimal point, not a comma"),
+    (r"\d,\d", "write no separator of thousands, and a decimal point, not a comma"),
     (r"^-", "a duration is not negative"),
     (r"\d:\d", "write each part with its unit, as in 1h30m"),
     (r"^p[t\d]", "write 1h30m for PT1H30M of ISO 8601"),
@@ -81,7 +81,7 @@ def to_seconds(field: str, value: object) -> float | None:
     seconds = value
     if isinstance(value, str):
         # pandas and systemd read 1M as a month, and a schedule's period may be that long
-        if re.search(r"\d\s*M(?![^\W\d])", value):
+        if re.search(r"\d\s*M(?![^\W\d])", value) and not value.lstrip().startswith("P"):
             raise SettingsError(field, f"{value!r}: M may mean months or minutes; write m for minutes")
         try:
             seconds = parse_seconds(value)

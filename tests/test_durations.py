@@ -37,7 +37,7 @@ def test_forms_of_an_argument(value, seconds):
         ("1h30", "no unit"),
         ("1,5s", "decimal point"),
         ("1:30", "each part with its unit"),
-        ("PT5M", "write m for minutes"),
+        ("PT5M", "ISO 8601"),
         ("PT5S", "ISO 8601"),
         ("-5m", "not negative"),
         ("9" * 10**6 + "x", "too many"),

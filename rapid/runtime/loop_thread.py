@@ -7,15 +7,12 @@ import atexit
 import os
 import sys
 import threading
-from collections.abc import AsyncIterator, Callable
-from concurrent.futures import Future
-from contextlib import asynccontextmanager
+from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
 from rapid.errors import StateError
 from rapid.log import log
-from rapid.runtime.environment import environment
 from rapid.runtime.foreign_logs import relayed
 
 _REST = 1.0
@@ -174,36 +171,3 @@ def loop_thread() -> LoopThread:
             "gRPC cannot be used then: start members after the fork, or processes by spawn or forkserver"
         )
     return found
-
-
-@asynccontextmanager
-async def loaded(module: str) -> AsyncIterator[None]:
-    """Import a module on the library's thread, which runs until the block has ended.
-
-    The caller's event loop continues meanwhile: importing gRPC and the modules that use it takes up to 0.25
-    s. Raises what the import raises, and :class:`StateError` as :func:`loop_thread` and
-    :meth:`LoopThread.enter` do.
-    """
-    done: Future[None] = Future()
-    # the caller may stop waiting, but that does not interrupt the import
-    done.set_running_or_notify_cancel()
-
-    def lost(error: BaseException) -> None:
-        if not done.done():
-            done.set_exception(error)
-
-    def load() -> None:
-        try:
-            import_module(module)
-        except BaseException as error:
-            lost(error)
-        else:
-            done.set_result(None)
-
-    found = environment().library_loop()
-    found.enter(lost).call_soon_threadsafe(load)
-    try:
-        await asyncio.wrap_future(done)
-        yield
-    finally:
-        found.leave(lost)

@@ -164,13 +164,21 @@ class _Child(Guarded[Result]):
     pause. A task that gets none belongs to the process, like the sender of a client, and goes on.
     """
 
+    _paused: Coroutine[Any, Any, Result] | None = None
+
     def _step_without_lease(
         self, lease: WorkLease, task: Task, resume: Callable[..., Any], arguments: tuple[Any, ...]
     ) -> Any:
         lease.stop(task)
         paused, thrown = self._coroutine, arguments if resume == self._coroutine.throw else None
+        self._paused = paused
         self._coroutine = _continue_after(_pause(lease, task, self._depth), paused, thrown)
         return self._coroutine.send(None)
+
+    def __getattr__(self, name: str) -> Any:
+        # a warning must name the application's function; anyio cancels only a task that looks started
+        is_own = self._paused is None or name == "cr_suspended"
+        return getattr(self._coroutine if is_own else self._paused, name)
 
 
 async def _pause(lease: WorkLease, task: Task, depth: int) -> asyncio.CancelledError | None:

@@ -171,6 +171,11 @@ class Reporter:
         if self._is_first(reason):
             log.report(WARNING, "state was not handed off", block=self._name, item=str(item), reason=reason)
 
+    def lapsed(self) -> None:
+        self._member.count("lease_lapses")
+        if self._is_first("lapsed"):
+            log.warning("exclusive work is interrupted until its lease is renewed", block=self._name)
+
     def overran(self, item: object) -> None:
         job = self._block.job
         if job.exclusive:

@@ -240,7 +240,7 @@ class Supervisor(Generic[Key]):
         if now >= cutoff:
             for term in terms.values():
                 if term.started:
-                    term.interrupt()
+                    term.lapse()
         else:
             due = min(due, cutoff, self._holders.ask(now))
             was_idle = not self._starting

@@ -154,6 +154,12 @@ class Term(Generic[Key]):
             self._overdue = block.loop.call_later(grace, check)
         return grace
 
+    def lapse(self) -> None:
+        """Interrupt the work because its lease is ending. The next renewal resumes the term."""
+        if self.started and self.loss is None:
+            self.reporter.lapsed()
+        self.interrupt()
+
     def close(self) -> None:
         """End the lease, after all functions have ended. Threads that they left behind see that."""
         self.ended_in_time, self.closed = self.lease.valid, True
@@ -214,7 +220,7 @@ class Term(Generic[Key]):
                 return error
             if not self.tasks[task]:
                 self.tasks[task] = True
-                self.interrupt()  # the next renewal resumes the term
+                self.lapse()
         except BaseException as error:
             if is_own_end(error, task):
                 raise
@@ -260,7 +266,7 @@ class _TermLease(WorkLease):
             return False
         if task in term.tasks:
             term.tasks[task] = True
-        term.interrupt()
+        term.lapse()
         return True
 
     def unfinished(self) -> list[Task]:

@@ -32,10 +32,10 @@ def load_zone(zone: str | tzinfo) -> tzinfo:
         return ZoneInfo(known[wanted])
     if not known:
         advice = "this system has no time zones; install the package 'tzdata'"
+    elif re.match(r"(utc|gmt)?_?[+-]\d", wanted):  # first, because Etc/GMT+2 lies west of UTC
+        advice = "systems disagree on the sign of such offsets; write '+02:00' for two hours east of UTC"
     elif similar := [key for lower, key in known.items() if lower.endswith(f"/{wanted}")]:
         advice = f"write {similar[0]!r}"
-    elif re.match(r"(utc|gmt)?_?[+-]\d", wanted):
-        advice = "systems disagree on the sign of such offsets; write '+02:00' for two hours east of UTC"
     else:
         advice = "expected a name such as 'Europe/Berlin', not an abbreviation"
     raise SettingsError("timezone", f"unknown time zone {zone!r:.120}: {advice}")

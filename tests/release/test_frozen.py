@@ -38,8 +38,10 @@ sys.exit(main())
 """
 PAGE = """
 import asyncio, rapid
+from types import SimpleNamespace
 from rapid.agent.admin import Admin
-answer = asyncio.run(Admin(rapid.Cluster("127.0.0.1:0"), None, None, None).page(None))
+admin = Admin(rapid.Cluster("127.0.0.1:0"), SimpleNamespace(workers=None), None, None)
+answer = asyncio.run(admin.page(None))
 print(answer.status_code, answer.body.decode())
 """
 

@@ -230,9 +230,9 @@ async def test_work_that_does_not_end_in_time_is_logged_and_counted(job: Job) ->
         async with rapid.singleton(stage, job, exclusive=True, name="reports"):
             stage.renew(1, 0.4)
             await until(lambda: job.running)
-            await until(lambda: stage.counts)
+            await until(lambda: "exclusive_overruns" in stage.counts)
             job.may_end.set()
-    assert stage.counts == ["exclusive_overruns"]
+    assert stage.counts == ["lease_lapses", "exclusive_overruns"]
     assert any("after the lease" in entry["event"] and entry["item"] == "reports" for entry in logs)
 
 
@@ -280,9 +280,9 @@ async def test_a_function_that_goes_on_after_the_process_was_stopped_is_counted(
 
     async with rapid.singleton(stage, run, exclusive=True):
         stage.renew(1, 0.1)
-        await until(lambda: stage.counts)
+        await until(lambda: "exclusive_overruns" in stage.counts)
         may_end.set()
-    assert stage.counts == ["exclusive_overruns"]
+    assert stage.counts == ["lease_lapses", "exclusive_overruns"]
 
 
 async def test_a_function_that_has_lost_its_lease_is_called_again_also_when_that_is_valid_by_then(
@@ -303,4 +303,4 @@ async def test_a_function_that_has_lost_its_lease_is_called_again_also_when_that
             await until(lambda: calls)
             stage.renew(1, 90.0)
             await until(lambda: len(calls) == 2)
-    assert logs == []
+    assert [entry["event"] for entry in logs] == ["exclusive work is interrupted until its lease is renewed"]

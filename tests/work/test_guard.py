@@ -199,3 +199,23 @@ async def test_a_plain_function_as_a_handler_is_named(network):
     async with rapid.shards(member, 1, handle=handle) as block:
         with pytest.raises(rapid.HandlerError, match="returned bytes, which cannot be awaited.*async def"):
             await block.call(0, b"")
+
+
+@virtual
+async def test_a_lapse_and_a_stray_task_are_reported_by_name(network):
+    tasks = []
+
+    async def flush_orders():
+        while True:
+            await sleep()
+
+    async def run(member):
+        if not tasks:
+            tasks.append(asyncio.create_task(flush_orders()))
+        await forever()
+
+    member = await suspend_past_the_lease(network, run)
+    events = {entry.event: entry.fields for entry in network.events}
+    assert "exclusive work is interrupted until its lease is renewed" in events
+    assert member.stats["lease_lapses"] == 1
+    assert "flush_orders" in next(fields["task"] for event, fields in events.items() if "outlives" in event)

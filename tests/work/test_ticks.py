@@ -8,6 +8,7 @@ import pytest
 import pytz
 from dateutil import tz
 
+from rapid.errors import SettingsError
 from rapid.work.ticks import COUNT_LIMIT, SECOND, CronTicks, PeriodicTicks, read_rule, to_datetime
 from rapid.work.zones import load_zone
 
@@ -96,3 +97,9 @@ def test_a_stored_rule_gives_its_ticks_again(zone):
     ticks = CronTicks("0 9 * * *", load_zone(zone))
     assert read_rule(ticks.rule).find_next(10**15) == ticks.find_next(10**15)
     assert read_rule(PeriodicTicks(86400.000001).rule).find_next(0) == 86400_000001
+
+
+@pytest.mark.parametrize("name", ["GMT+2", "UTC+2", "gmt-5"])
+def test_no_zone_with_the_opposite_sign_is_recommended(name):
+    with pytest.raises(SettingsError, match="disagree on the sign"):
+        load_zone(name)

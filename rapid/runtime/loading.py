@@ -1,0 +1,43 @@
+"""Imports the runtime without blocking the application's event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from concurrent.futures import Future
+from contextlib import asynccontextmanager
+from importlib import import_module
+
+from rapid.runtime.environment import environment
+
+
+@asynccontextmanager
+async def loaded(module: str) -> AsyncIterator[None]:
+    """Import a module on the library's thread, which runs until the block has ended.
+
+    The caller's event loop continues meanwhile: importing gRPC and the modules that use it takes up to 0.25
+    s. Raises what the import raises, and :class:`StateError` when that thread cannot run.
+    """
+    done: Future[None] = Future()
+    # the caller may stop waiting, but that does not interrupt the import
+    done.set_running_or_notify_cancel()
+
+    def lost(error: BaseException) -> None:
+        if not done.done():
+            done.set_exception(error)
+
+    def load() -> None:
+        try:
+            import_module(module)
+        except BaseException as error:
+            lost(error)
+        else:
+            done.set_result(None)
+
+    found = environment().library_loop()
+    found.enter(lost).call_soon_threadsafe(load)
+    try:
+        await asyncio.wrap_future(done)
+        yield
+    finally:
+        found.leave(lost)
