@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
     from rapid.protocol.outputs import LeaseRenewed
     from rapid.runtime.lease_client import LeaseClient
+    from rapid.views.view import View
 
 CLAIMS_LIMIT = 10_000
 """The most locks that one block holds and waits for."""
@@ -32,12 +33,12 @@ BUSY = "busy"
 
 @dataclass(eq=False, slots=True)
 class Tenure:
-    """The time for which a process has one node id in one cluster."""
+    """The time for which each view of one cluster has this member. A voter may return with its node id."""
 
     identity: list[str]
+    session: tuple[float, ...] = (inf,)
+    """The lowest session that is answered: the newest one so far, or the first view's version."""
     until: float = -inf
-    session: tuple[float, ...] = ()
-    """The newest session that was answered."""
 
 
 @dataclass(eq=False, slots=True)
@@ -75,6 +76,8 @@ class Claims:
         self._lock = threading.RLock()
         self._number = client.member.environment.random.getrandbits(48)  # unlike an earlier block's
         self._tenure = Tenure([])
+        self._view: View | None = None
+        self._renewal: LeaseRenewed | None = None
         self._lapse: asyncio.TimerHandle | None = None
         self._news: dict[int, Claim] = {}
         self._unconfirmed: list[Claim] = []
@@ -122,17 +125,29 @@ class Claims:
         self._tenure.session = (inf,)  # ends the grantor's poll
         self.changed.fire()
 
-    def renew(self, event: LeaseRenewed) -> None:
-        tenure = self._find_tenure()
-        tenure.until = max(tenure.until, event.until)
-        if self._lapse is not None:
-            self._lapse.cancel()
-        self._lapse = self._library.loop.call_later(self._time_left(), self._interrupt)
+    def follow(self, view: View | None) -> None:
+        """Take the next view, or None when this member is in none."""
+        me = view and view.member(self._client.member.endpoint)
+        identity = [view.cluster_id, me.node_id.hex()] if view and me else []
+        if identity != self._tenure.identity:
+            self._interrupt()
+            self._tenure = Tenure(identity, (view.version,) if view and me else (inf,))
+        self._view = view if me else None
+        self.renew(self._renewal)
+
+    def renew(self, event: LeaseRenewed | None) -> None:
+        """Take a lease. It counts once its view is followed, because a view before it may end the tenure."""
+        self._renewal, view = event, self._view
+        if event and view and str(event.cluster_id) == view.cluster_id and event.version <= view.version:
+            self._tenure.until = max(self._tenure.until, event.until)
+            if self._lapse is not None:
+                self._lapse.cancel()
+            self._lapse = self._library.loop.call_later(self._time_left(), self._interrupt)
 
     async def answer(self, sender: Endpoint, payload: bytes) -> bytes:
         """Take the grantor's verdicts. Answer a poll with all claims in a new session, and then with news."""
         identity, numbers, polls, verdicts = json.loads(payload)
-        tenure, session = self._find_tenure(), tuple(numbers)
+        tenure, session = self._tenure, tuple(numbers)
         self._check_session(tenure, identity, session)
         if verdicts:
             self._take(verdicts, tenure)
@@ -147,7 +162,7 @@ class Claims:
                 claim.is_confirmed = True
                 claim.notify()
             await self.changed.until(lambda: self._news or tenure.session != session, self._clock() + PARK)
-            self._check_session(self._find_tenure(), identity, session)
+            self._check_session(tenure, identity, session)
         with self._lock:
             news, self._news = self._news.values(), {}
             gone = [claim for claim in news if claim.is_released]
@@ -159,7 +174,7 @@ class Claims:
         return json.dumps([is_new, [claim.number for claim in gone], rows]).encode()
 
     def _check_session(self, tenure: Tenure, identity: list[str], session: tuple[int, ...]) -> None:
-        if identity != tenure.identity or session < tenure.session:
+        if tenure is not self._tenure or identity != tenure.identity or session < tenure.session:
             raise NotExecuted("it has another identity, or follows a later grantor")
 
     def _take(self, verdicts: list[Any], tenure: Tenure) -> None:
@@ -177,14 +192,6 @@ class Claims:
 
     def _time_left(self) -> float:
         return self._tenure.until - END_BEFORE * self._client.durations.held - self._clock()
-
-    def _find_tenure(self) -> Tenure:
-        view = self._client.view
-        assert view is not None, "a block is entered after the start"
-        if (identity := [view.cluster_id, self._client.member.node_id.hex()]) != self._tenure.identity:
-            self._interrupt()
-            self._tenure = Tenure(identity)
-        return self._tenure
 
     def _interrupt(self) -> None:
         lost = [claim for claim in self.all.copy().values() if claim.tenure and not claim.must_stop]

@@ -16,7 +16,7 @@ from rapid.locking.grantor import Grantor, Views
 from rapid.runtime.driver import uncancellable_future
 from rapid.runtime.environment import current
 from rapid.runtime.kept_items import Kept
-from rapid.views.view import ViewChange, ViewGap
+from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap
 from rapid.views.work_status import SAMPLE, WorkStatus
 from rapid.work.singleton import singleton
 
@@ -113,9 +113,13 @@ class Service:
     async def _follow(self, changes: Changes) -> None:
         with suppress(StateError):  # the member has failed, and has logged why
             async for change in changes:
-                if isinstance(change, ViewChange | ViewGap):
-                    self._views.follow(change)
-                    self.client.release(self, change.view.cluster_id, change.view.version)
+                match change:
+                    case ViewChange(view=view) | ViewGap(view=view):
+                        self.claims.follow(view)
+                        self._views.follow(change)
+                        self.client.release(self, view.cluster_id, view.version)
+                    case Evicted() | RejoinFailed() | OtherClusterFound(merging=True):
+                        self.claims.follow(None)
         self.claims.stop(StateError("the member leaves, or is closed"))
 
     async def _list(self, sender: Endpoint, payload: bytes) -> bytes:

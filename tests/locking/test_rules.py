@@ -110,8 +110,8 @@ async def the_next_grantor_does_not_know_a_joiner(stage, patch):
     await stage.granted(waiter, within=1)
 
 
-async def an_evicted_holder_joins_again(stage, patch):
-    _, a, b = await stage.start(3)
+async def an_evicted_holder_returns_with_its_node_id(stage, patch):
+    _, a, b = await stage.start(3, durable=True)
     before, seen = b.node_id, []
 
     async def ignore_the_loss():
@@ -127,12 +127,38 @@ async def an_evicted_holder_joins_again(stage, patch):
     stage.network.partition(b)
     await stage.acquire(a)
     stage.network.heal()
-    await stage.network.until(lambda: b.node_id != before)
     await stage.acquire(b, "other")
+    assert b.node_id == before
     assert not stubborn.done()
     assert not seen[0].valid, "too many holders: the new lease counts for the old lock"
     await stubborn
     assert b.stats["exclusive_overruns"] == 1
+
+
+async def a_grant_arrives_after_a_removal_and_a_return(stage, patch):
+    arrives, answer, late = asyncio.Event(), claims.Claims.answer, []
+
+    async def delayed(self, sender, payload):
+        if self._client in late:
+            await arrives.wait()
+            await asyncio.sleep(0 if json.loads(payload)[3] else 0.1)  # before the next session begins
+        return await answer(self, sender, payload)
+
+    patch.setattr(claims.Claims, "answer", delayed)
+    _, a, b = await stage.start(3, durable=True)
+    holder, slow = await stage.acquire(a), stage.request(b)
+    await asyncio.sleep(0.1)
+    late.append(b.lease_client)
+    await stage.finish(holder)
+    stage.network.partition(b)
+    quick = await stage.acquire(a)
+    stage.network.heal()
+    await stage.network.until(lambda: b.status.is_ready and a.view.size == 3 and b.lease.remaining > 1)
+    arrives.set()
+    await asyncio.sleep(1)
+    stage.check()
+    await stage.finish(quick)
+    await stage.granted(slow, within=1)
 
 
 async def the_host_of_a_holder_sleeps(stage, patch):
@@ -257,11 +283,17 @@ def then(step):
 
 
 def keep_the_tenure(real):
-    def find(self):
-        self._tenure.identity = [self._client.view.cluster_id, self._client.member.node_id.hex()]
-        return real(self)
+    return lambda self, view: view and view.member(self._client.member.endpoint) and real(self, view)
 
-    return find
+
+def answer_any_session(real):
+    def follow(self, view):
+        before = self._tenure
+        real(self, view)
+        if self._tenure is not before:
+            self._tenure.session = ()
+
+    return follow
 
 
 def forget_only_peers(real):
@@ -306,7 +338,9 @@ RULES = {
         plant(Claims, "_check_session", lambda _: lambda *_: None)),
     "term": (the_next_grantor_does_not_know_a_joiner, 30, TWO,
         plant(Views, "is_in_term", lambda _: lambda self, token: self.newest.version >= token.version)),
-    "tenure": (an_evicted_holder_joins_again, 2, TWO, plant(Claims, "_find_tenure", keep_the_tenure)),
+    "tenure": (an_evicted_holder_returns_with_its_node_id, 2, TWO, plant(Claims, "follow", keep_the_tenure)),
+    "session-return": (a_grant_arrives_after_a_removal_and_a_return, 2, TWO,
+        plant(Claims, "follow", answer_any_session)),
     "stop-step": (the_host_of_a_holder_sleeps, 2, TWO,
         plant(block._Guard, "_precede_step", lambda _: lambda self: None)),
     "stop-timer": (a_body_waits_while_its_lease_ends, 2, "not cancelled in time",

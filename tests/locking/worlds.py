@@ -41,6 +41,7 @@ class World(Stage):
         super().__init__(network)
         self.random, self.members, self.counts = network.random, [], Counter()
         self.is_busy, self.clients = True, {}
+        self.is_durable = network.seed % 4 == 3
 
     async def app(self, cluster):
         while not cluster.lease_client.closed and cluster.status.state is not rapid.MemberState.LEAVING:
@@ -50,7 +51,7 @@ class World(Stage):
     async def join(self):
         address = self.network.address()
         self.network.drift(address, self.random.choice([0.91, 1, 1, 1.09]))
-        member = await self.network.add(address, app=self.app)
+        member = await self.network.add(address, app=self.app, durable=self.is_durable)
         self.members.append(member)
         self.clients[member] = [self.network.spawn(member, self.use(member)) for _ in range(2)]
 
@@ -99,6 +100,8 @@ class World(Stage):
             random.choice([*likely, random.choice(self.members)]),
             random.choice([0.3, 1.7, 4, 14]),
         )
+        if self.is_durable and fault in ("kill", "power"):
+            fault = "partition"  # a dead voter would keep its seat, and three of them the quorum
         self.counts[fault] += 1
         if fault in ("kill", "power", "leave"):
             self.members.remove(victim)
