@@ -93,6 +93,7 @@ help:
 	@echo "make many-hosts   benchmarks on six hosts in namespaces, over SSH; needs root on Debian or Ubuntu"
 	@echo "make kubernetes   the manifest under a real control plane; needs root on Linux, and micromamba or conda"
 	@echo "make torchrun     real training through faults, beside c10d; BACKENDS=rapid, OPTIONS=--help; needs root on Linux, and micromamba or conda"
+	@echo "make tooz         the tests of tooz, from its wheel, against the example driver; needs Linux"
 	@echo "make postgres     placement with its tables in a real PostgreSQL server; installs Debian's as root"
 	@echo "make linearizability  calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux"
 	@echo "make prometheus   a real Prometheus discovers and scrapes a cluster; tests of the alert rules"
@@ -226,6 +227,18 @@ linearizability: $(VENV)/.installed-dev
 
 prometheus: $(VENV)/.installed-dev prometheus-servers
 	PATH="$$PATH:$(PROMETHEUS)/usr/bin" $(BIN)/python -m pytest -m prometheus $(PYTEST_FLAGS) tests/deploy
+
+# in a network of its own, because one of tooz's tests needs a fixed port to be closed
+.PHONY: tooz
+tooz: $(VENV)/.installed-dev build/tooz/.installed
+	PYTHONPATH=$(abspath build/tooz) unshare --map-root-user --net \
+		sh -c 'ip link set lo up && $(BIN)/python -m tests.locking.tooz_suite $(PYTEST_FLAGS)'
+
+build/tooz/.installed: examples/tooz_driver/rapid_tooz.py examples/tooz_driver/pyproject.toml
+	rm -rf build/tooz
+	$(UV) pip install --quiet --python $(BIN)/python --target build/tooz --only-binary tooz ./examples/tooz_driver \
+		tooz==9.2.0 testtools fixtures etcd3gw sysv-ipc pymemcache redis
+	@touch $@
 
 .PHONY: torchrun
 torchrun: $(PYTORCH)/.installed
