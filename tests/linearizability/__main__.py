@@ -1,4 +1,4 @@
-"""Call shards on real processes while faults occur, and check that the histories are linearizable."""
+"""Call shards and take locks on real processes under faults, and check the histories with Porcupine."""
 
 from __future__ import annotations
 
@@ -35,6 +35,8 @@ class Scenario(NamedTuple):
 SCENARIOS = {
     "memory": Scenario("memory", ("restart", "scale")),
     "store": Scenario("store", ("kill", "pause", "partition")),
+    "locks": Scenario("file", ("kill", "pause", "partition", "restart")),
+    "two-holders": Scenario("file", ("kill",), bug="two-holders"),
     "early-save": Scenario("memory", ("restart", "scale"), bug="early-save"),
     "resend": Scenario("store", ("kill",), bug="resend"),
 }
@@ -130,6 +132,8 @@ async def record(scenario: Scenario, faults: list[str], history: Path) -> None:
             path = f"{stack.enter_context(tempfile.TemporaryDirectory())}/store"
             await stack.enter_async_context(await asyncio.start_unix_server(Store().serve, path))
             options += ["--store", path]
+        if scenario.state == "file":
+            options += ["--file", f"{stack.enter_context(tempfile.TemporaryDirectory())}/registers"]
         network = stack.enter_context(Network(MEMBERS)) if "partition" in faults else None
         run = Run(await stack.enter_async_context(Fleet()), network, history, options)
         try:
@@ -153,7 +157,11 @@ def main() -> int:
     options = parser.parse_args()
     if shutil.which("go") is None:
         parser.error("Porcupine needs Go 1.21 or later; on Debian: apt install golang-go")
-    if "store" in options.only and not options.no_partitions and (reason := obstacle()) is not None:
+    if (
+        {"store", "locks"} & {*options.only}
+        and not options.no_partitions
+        and (reason := obstacle()) is not None
+    ):
         parser.error(f"cannot make partitions: {reason}; pass --no-partitions to go without")
     options.out.mkdir(parents=True, exist_ok=True)
     checker, failed = build_checker(options.out), False

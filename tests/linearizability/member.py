@@ -67,6 +67,27 @@ class InStore:
         return value.encode()
 
 
+class UnderLocks:
+    """Registers in a file without fencing, so only their locks keep two calls from losing a write."""
+
+    SIZE = 64
+
+    def __init__(self, path: str, locks: rapid.locks, limit: int) -> None:
+        self.file, self.locks, self.limit = os.open(path, os.O_RDWR | os.O_CREAT), locks, limit
+
+    async def call(self, shard: int, payload: bytes, timeout: float) -> bytes:  # noqa: ASYNC109 - as shards.call
+        try:
+            async with self.locks.hold(str(shard), timeout=timeout, limit=self.limit):
+                previous = os.pread(self.file, self.SIZE, shard * self.SIZE).rstrip(b"\0")
+                await asyncio.sleep(random.uniform(0, 0.02))
+                os.pwrite(self.file, (payload or previous).ljust(self.SIZE, b"\0"), shard * self.SIZE)
+        except rapid.WaitTimeout as error:
+            raise rapid.NotExecuted(str(error)) from error
+        except rapid.LeaseLost as error:
+            raise rapid.OutcomeUnknown(str(error)) from error
+        return previous
+
+
 def plant_early_save(registers: InMemory) -> None:
     """Hand off a state that lacks the last write, as a save before the last call would."""
     handle, before = registers.handle, {}
@@ -123,8 +144,12 @@ async def run(options: argparse.Namespace) -> None:
     history = os.open(options.history, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
     async with (
         rapid.Cluster(options.listen, seeds=options.seed) as cluster,
-        rapid.shards(cluster, SHARDS, even=True, **functions) as block,
+        rapid.locks(cluster)
+        if options.file
+        else rapid.shards(cluster, SHARDS, even=True, **functions) as block,
     ):
+        if options.file:
+            block = UnderLocks(options.file, block, limit=2 if options.bug == "two-holders" else 1)
         report("listening", endpoint=str(cluster.endpoint))
         cluster.subscribe(lambda _: report("view", size=cluster.view.size, version=cluster.view.version))
         await asyncio.gather(*(call_for_ever(block, client, history, stop) for client in range(CLIENTS)))
@@ -136,6 +161,7 @@ def main() -> None:
     parser.add_argument("--seed", action="append", default=[])
     parser.add_argument("--history", required=True)
     parser.add_argument("--store", default="")
+    parser.add_argument("--file", default="")
     parser.add_argument("--bug", default="")
     logging.basicConfig()
     exit_with_stdin()
