@@ -74,6 +74,7 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]
     """
 
     extensions = ("groups", "flush")
+    """The optional parts of Channels' specification that this layer has."""
 
     def __init__(
         self,

@@ -49,6 +49,7 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]
     """
 
     name = "rapid"
+    """The name of this manager in python-socketio's log."""
 
     def __init__(
         self,

@@ -12,7 +12,7 @@ import pytest
 
 from rapid.agent.fleet import Fleet, Overdue
 
-from .waiting import LAN, LOCAL, differences, form, until, until_all_see
+from .waiting import LAN, LOCAL, complaints, differences, form, until, until_all_see
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "follow_views.py"
 
@@ -111,7 +111,7 @@ async def test_all_members_can_leave_one_after_the_other(fleet: Fleet) -> None:
         leaver.terminate()
         await until_all_see(fleet, 4 - number, agents[number:])
         await until(fleet, lambda: agents[number - 1].ended)  # noqa: B023 - awaited within the turn
-        assert (leaver.status, list(leaver.last_words)) == (0, [])
+        assert (leaver.status, complaints(leaver)) == (0, [])
 
 
 async def test_a_second_signal_ends_an_agent_at_once(fleet: Fleet) -> None:

@@ -18,7 +18,7 @@ from rapid.agent.address import admin_endpoint
 from rapid.agent.fleet import Fleet
 from rapid.cli.remote import AgentClient as Remote
 
-from .waiting import LOCAL, free_endpoints, until, until_all_see
+from .waiting import LOCAL, complaints, free_endpoints, until, until_all_see
 
 pytest.importorskip("uvicorn", reason="the package uvicorn, which serves the endpoint, is not installed")
 
@@ -128,7 +128,7 @@ async def test_an_agent_leaves_at_a_hangup_unless_that_is_ignored(fleet: Fleet, 
     await until_all_see(fleet, 2, [seed])
     hung_up.send(signal.SIGHUP)
     await until(fleet, lambda: hung_up.ended)
-    assert (hung_up.status, list(hung_up.last_words)) == (0, [])
+    assert (hung_up.status, complaints(hung_up)) == (0, [])
     await until_all_see(fleet, 1, [seed])
     assert seed.views[-1]["left"] == [str(hung_up)]
     program = (

@@ -14,6 +14,7 @@ from .waiting import (
     LAN,
     LOCAL,
     clusters_of,
+    complaints,
     differences,
     form,
     free_endpoints,
@@ -146,5 +147,5 @@ async def test_half_of_ten_agents_can_leave_at_once(fleet: Fleet) -> None:
     assert sorted(left) == sorted(map(str, leavers))
     assert [view["removed"] for view in changes] == [view["left"] for view in changes]
     assert len(changes) <= 3
-    assert [(leaver.status, list(leaver.last_words)) for leaver in leavers] == [(0, [])] * 5
+    assert [(leaver.status, complaints(leaver)) for leaver in leavers] == [(0, [])] * 5
     assert differences(fleet) == []

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.agent.reports import Report
 from rapid.cli.agreement import disagreements
+from rapid.runtime.driver import RANDOM_PORT
 
 LOCAL = ("--listen", "127.0.0.1:0", "--settings", "local")
 LAN = ("--listen", "127.0.0.1:0")
@@ -84,3 +85,8 @@ def free_endpoints(count: int) -> list[str]:
 def through(seeds: Iterable[object]) -> list[str]:
     """The options that name these seeds."""
     return [option for seed in seeds for option in ("--seed", str(seed))]
+
+
+def complaints(agent):
+    """Return what an agent wrote to standard error, but for the warning that tests' random ports cause."""
+    return [line for line in agent.last_words if RANDOM_PORT not in line]
