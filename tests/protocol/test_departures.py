@@ -82,9 +82,9 @@ def test_the_voter_of_a_released_seat_returns_as_a_new_member() -> None:
     assert world.newest.member(voters[2]).node_id != before
 
 
-def fail_to_leave(level=None):
+def fail_to_leave(level=None, workers=2):
     """Have one of two voters leave while the other restarts."""
-    world, (stays, leaves), _ = cluster(2, 2, level=level)
+    world, (stays, leaves), _ = cluster(2, workers, level=level)
     requests = []
     world.watch(lambda _, message: isinstance(message, Leaving) and requests.append(message))
     world.restart(stays, after=7.0)
@@ -113,7 +113,7 @@ def test_beside_an_older_release_the_state_is_discarded_with_the_request() -> No
 
 def is_removed_by_an_old_request():
     """A removal as "left" waits for no lease, and the next process may hold one."""
-    world, stays, leaves, request = fail_to_leave()
+    world, stays, leaves, request = fail_to_leave(workers=0)  # observers would still report the leave
     world.restart(leaves)
     world.run(20.0)
     world.update(leaves, metadata={"in": "a later version"})

@@ -195,6 +195,8 @@ class OwnLease:
             if self._renewals % SAME_KEEPER == 0:
                 # all members use the same keeper, if they can, so that the voters are asked once for all
                 self._keeper = 0
+                if self._stand_in is not None:
+                    self._keepers = ()  # order them anew, so that the stand-in comes second
             renew = RENEW_AFTER + SPREAD * self._rng.random()
             earlier = min(self._slowest, EARLIER * self.duration)
             self.due = max(now, until - (1 - renew) * self.duration - earlier)
