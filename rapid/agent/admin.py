@@ -177,8 +177,8 @@ class Admin:
             found = await self._member.survey_locks()
         except StateError as problem:
             return _error_response(503, str(problem))
-        rows = [asdict(one) | {"endpoint": str(at)} for at, locks in found.items() for one in locks or ()]
-        rows.sort(key=lambda row: (row["block"], row["name"], row["token"] is None, -row["seconds"]))
+        rows = [dict(asdict(one), endpoint=str(at)) for at, locks in found.items() for one in locks or ()]
+        rows.sort(key=lambda row: (row["block"], row["name"], row["token"] is None, -float(row["seconds"])))
         return JSONResponse({"locks": rows, "silent": [str(at) for at in found if found[at] is None]})
 
     async def schedules(self, request: Request) -> Response:

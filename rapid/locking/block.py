@@ -74,7 +74,9 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
             Overloaded: Too many locks are held or awaited.
             StateError: The block is not entered, or has ended meanwhile.
         """
-        return cast("Any", self._hold(self._entrance.request(name, timeout, limit)))
+        return cast(
+            "AbstractAsyncContextManager[HeldLock]", self._hold(self._entrance.request(name, timeout, limit))
+        )
 
     def try_hold(self, name: str, *, limit: int = 1) -> AbstractAsyncContextManager[HeldLock | None]:
         """Hold a lock if it is free, and give None otherwise. The rest is as for :meth:`hold`."""

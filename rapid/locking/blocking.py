@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
-from typing import TYPE_CHECKING, Any, Self, cast
+from typing import TYPE_CHECKING, Self, cast
 
 from rapid.durations import Duration
 
@@ -46,7 +46,9 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
         self, name: str, *, timeout: Duration | None = None, limit: int = 1
     ) -> AbstractContextManager[HeldLock]:
         """As :meth:`rapid.locks.hold`."""
-        return cast("Any", self._hold(self._entrance.request(name, timeout, limit)))
+        return cast(
+            "AbstractContextManager[HeldLock]", self._hold(self._entrance.request(name, timeout, limit))
+        )
 
     def try_hold(self, name: str, *, limit: int = 1) -> AbstractContextManager[HeldLock | None]:
         """As :meth:`rapid.locks.try_hold`."""

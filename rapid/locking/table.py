@@ -66,7 +66,7 @@ class Table:
         self._early.pop(entry, None)
         if (lock := self._locks.get(entry.name)) is not None:
             if entry.holds:
-                lock.holders -= {entry.limit: 1}  # type: ignore[arg-type]  # any mapping will do
+                lock.holders -= {entry.limit: 1}
             lock.queue.pop(entry, None)
             self._grant(lock)
             if not lock.holders:
