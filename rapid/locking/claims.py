@@ -198,6 +198,6 @@ class Claims:
         for claim in lost:
             claim.must_stop = True
             claim.notify()
-        if lost:
-            self._client.member.count("locks_lost", len(lost))
-            log.warning("held locks are lost with the lease", count=len(lost), item=lost[0].name)
+        if count := len(lost):
+            self._client.member.count("locks_lost", count)
+            log.warning("held locks are lost with the lease", count=count, item=lost[0].name)
