@@ -534,7 +534,7 @@ def test_only_a_durable_node_puts_out_its_state_and_before_all_that_follows_from
     leaving = member_of(3, durable=True).node
     leaving.drain()
     leaving.leave(1.0)
-    assert leaving.drain()[0] == Save(None), "although it is still a member"
+    assert Save(None) not in leaving.drain(), "the others may still need its vote"
 
 
 def test_a_process_that_is_still_joining_forces_no_cluster() -> None:

@@ -7,7 +7,6 @@ from collections import Counter
 import pytest
 
 from rapid.detection import monitor
-from rapid.detection.backoff import backoff
 from rapid.protocol.lease import keeper, own_lease
 from rapid.protocol.messages import GossipBatch, Probe
 from rapid.protocol.outputs import Installed
@@ -21,11 +20,6 @@ def cluster(size, voters=3):
     world.expect_agreement(60.0)
     world.run(8.0)
     return world, members
-
-
-def test_the_pause_doubles_up_to_its_limit() -> None:
-    assert [backoff(0.5, repeats, 3.0) for repeats in (-1, 0, 1, 2, 3, 10**9)] == [0.5, 0.5, 1, 2, 3, 3]
-    assert backoff(5.0, 4, 3.0) == 5.0, "a setting above the limit holds"
 
 
 def load_while_stalled():

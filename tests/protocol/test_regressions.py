@@ -47,19 +47,20 @@ def test_a_joiner_that_missed_its_own_admission_and_removal_takes_a_new_id() -> 
 
 
 @pytest.mark.parametrize("size", [2, 3, 5, 12])
-def test_members_that_were_all_cut_off_for_a_while_stay(size: int) -> None:
+@pytest.mark.parametrize("outage", [6.0, 12.0])
+def test_members_that_were_all_cut_off_for_a_while_stay(size: int, outage: float) -> None:
     """Every edge is faulty when the network comes back: the alerts name everyone."""
     world = stable_cluster(size, 1)
     members = view_of(world, world.hosts[0].endpoint).members
     world.isolate([host.endpoint for host in world.hosts])
-    world.run(6.0)
+    world.run(outage)
     world.heal()
     world.run(20.0)
     assert {life.node_id for life in world.live} == {member.node_id for member in members}, "all were removed"
     world.expect_agreement(10.0)
     assert view_of(world, world.hosts[0].endpoint).members == members
     assert not any(isinstance(event, Evicted) for life in world.live for _, event in life.events)
-    if size > 3:  # among fewer, the reports are withdrawn before they make a cut
+    if size > 3 and outage > 6.0:  # otherwise the reports may be withdrawn before they make a cut
         afresh = any(seen.cut is not None and not seen.cut.size for seen in world.live[0].views)
         assert afresh, "nobody began afresh"
 

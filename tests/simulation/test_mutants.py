@@ -58,10 +58,14 @@ def two_of_five_crash() -> None:
     world.expect_agreement(30.0)
 
 
-def a_little_loss() -> None:
+def short_outages() -> None:
+    """Each costs a probe or two, and the window forgets it before the next."""
     world = stable_cluster(6, 1)
-    world.link(ANY, ANY, Link(loss=0.05))
-    expect_no_change(world, 900.0, version(world))
+    before = version(world)
+    for _ in range(8):
+        world.isolate(world.hosts[3].endpoint)
+        world.after(2.5, world.heal)
+        expect_no_change(world, 30.0, before)
 
 
 def one_crash_after_the_other() -> None:
@@ -174,8 +178,8 @@ def a_coordinator_crashes() -> None:
     coordinator_crash(7, 1, after="prepare")
 
 
-def a_rack_hears_little() -> None:
-    rack_loss(12, 1)
+def a_rack_hears_nothing() -> None:
+    rack_loss(12, 1, loss=1.0)
 
 
 def cut_off_from_half_of_the_observers() -> None:
@@ -269,9 +273,9 @@ DIRECTED: list[tuple[Mutant, HealthCheckRequest, str]] = [
     (mutants.value_without_node_ids, processes, "different processes"),
     (mutants.only_one_classic_round, a_coordinator_crashes, "liveness"),
     (mutants.alerts_dropped_after_the_proposal, passed_on, "an alert was dropped"),
-    (mutants.failures_never_forgotten, a_little_loss, "stability"),
+    (mutants.failures_never_forgotten, short_outages, "stability"),
     (mutants.no_reinforcement, cut_off_from_half_of_the_observers, "it stays, and blocks"),
-    (mutants.reports_of_suspects_count, a_rack_hears_little, "stability|liveness"),
+    (mutants.reports_of_suspects_count, a_rack_hears_nothing, "stability|liveness"),
     (mutants.joiners_are_not_probed, never_asked, "it is not let in"),
     (mutants.no_catch_up, a_change_is_missed, "liveness"),
     (mutants.future_gossip_is_dropped, next_epoch, "facts were dropped"),
@@ -286,7 +290,7 @@ DIRECTED: list[tuple[Mutant, HealthCheckRequest, str]] = [
     (mutants.history_without_limit, many_come_and_go, "state grows"),
     (mutants.departed_are_remembered, many_come_and_go, "state grows"),
     (mutants.joiner_keeps_its_node_id, unawares, "I5.* joins again with its removed node id"),
-    (mutants.cut_may_remove_a_majority, partial(all_lost, 12), "all were removed|began afresh"),
+    (mutants.cut_may_remove_a_majority, partial(all_lost, 12, 12.0), "all were removed|began afresh"),
     (mutants.evicted_process_does_not_reply, partial(alone_evicted, False), "it was not passed on"),
     (mutants.evicted_process_does_not_reply, partial(alone_evicted, True), "it was not passed on"),
     (mutants.leaver_ends_at_once, alone_left, "it was not passed on"),
