@@ -88,7 +88,7 @@ def measure(backend: str, name: str, options: argparse.Namespace) -> tuple[str, 
         try:
             for node in range(scenario.nodes):
                 job.start(node)
-            ranks = job.wait_for_group(list(range(scenario.nodes)), since=0, limit=120)
+            ranks = job.wait_for_group(list(range(scenario.nodes)), since=0, limit=3 * options.limit)
             struck = time.time()
             expected = scenario.strike(job, ranks)
             if expected == ranks:
