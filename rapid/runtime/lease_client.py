@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from math import inf
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import TYPE_CHECKING, Protocol
 
 from rapid.protocol.lease.durations import Durations
 from rapid.protocol.lease.offers import Offer
@@ -205,7 +205,7 @@ class LeaseClient:
         if len(self._holders) == 1:
             self.member.use_lease(True)
         elif self._renewed is not None and holder in self._blocks:
-            cast(Block, holder).on_renewed(self._renewed)
+            holder.on_renewed(self._renewed)
 
     def _release(self, holder: object, version: Version) -> None:
         if holder in self._holders and version == self._installed:

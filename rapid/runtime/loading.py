@@ -8,6 +8,7 @@ from concurrent.futures import Future
 from contextlib import asynccontextmanager
 from importlib import import_module
 
+from rapid.errors import StateError
 from rapid.runtime.environment import environment
 
 
@@ -22,9 +23,9 @@ async def loaded(module: str) -> AsyncIterator[None]:
     # the caller may stop waiting, but that does not interrupt the import
     done.set_running_or_notify_cancel()
 
-    def lost(error: BaseException) -> None:
+    def lost(error: BaseException | None) -> None:
         if not done.done():
-            done.set_exception(error)
+            done.set_exception(error or StateError("the process has crashed"))
 
     def load() -> None:
         try:

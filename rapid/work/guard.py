@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from rapid.runtime.lease import Lease, current
 
@@ -71,7 +71,7 @@ class _Wrapper(Coroutine[Any, Any, Result]):
         return self.send(None)
 
     def __await__(self) -> Generator[Any, Any, Result]:
-        return self  # type: ignore[return-value]  # it has all methods of a generator
+        return self  # it has all methods of a generator
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._coroutine, name)  # for the repr of a task, debuggers and anyio
@@ -258,7 +258,7 @@ def _create_guarding_factory(found: Factory | None, depth: int) -> Factory:
             return asyncio.Task(coro, loop=loop, **options) if found is None else found(loop, coro, **options)
 
     factory.guarded_factory = found
-    return factory
+    return cast(Factory, factory)
 
 
 def _find_eager_constructor(factory: Any) -> Factory | None:

@@ -219,6 +219,10 @@ class Supervisor(Generic[Key]):
             assert isinstance(self._assignment, Assignment), "only a placing function wraps the changes"
             table = self._assignment.table(view)
         self.state.follow(view, table, self._mark_lost, skipped=skipped)
+        loss = self.state.ownership.loss
+        if (loss.cluster_id, loss.last + 1) == (view.cluster_id, view.version):
+            for term in self._just_lost:
+                term.heir = view, table.get(term.item)
         self._transfers.on_view(view)
         self._advance()
         self._release()

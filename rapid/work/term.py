@@ -19,8 +19,10 @@ from rapid.work.job import MAX_RETRY_FACTOR, retry_pause
 from rapid.work.origin import Origin, find_origin
 
 if TYPE_CHECKING:
+    from rapid.overlay.member import Endpoint
     from rapid.protocol.lease.ownership import Loss
     from rapid.views.token import FencingToken
+    from rapid.views.view import View
     from rapid.work.reporter import Reporter
     from rapid.work.state import BlockState
 
@@ -58,6 +60,8 @@ class Term(Generic[Key]):
         """The tasks that run the application's functions, and whether each was cancelled."""
         self.calls: dict[Task, Origin] = {}
         """Those of ``tasks`` that run the handler, each with the origin of its call."""
+        self.heir: tuple[View, Endpoint | None] | None = None
+        """The view that has taken the item away, if it follows directly, and the item's owner in it."""
         self.source: object = None
         """Identifies the hand-off with which the term began, if any."""
         self.started = False

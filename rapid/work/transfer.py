@@ -100,7 +100,7 @@ class Transfers(Generic[Key]):
         if self._service is None or block.has_twin:
             return None
         began, pause, problem = clock(), FIRST_PAUSE, "no view has named a next owner in time"
-        while not block.is_cut_off and clock() < loss.limit and block.ownership.may_hand_off(loss, clock()):
+        while not block.is_cut_off and clock() < loss.limit and (named := self._choose_view(term, loss)):
             view, endpoint = block.view, block.table.get(term.item)
             assert view is not None, "this member is not cut off"
             if term.item not in block.table:
@@ -111,7 +111,7 @@ class Transfers(Generic[Key]):
                 continue
             if not self._takes_items(view, endpoint):
                 return f"{endpoint} takes no state for this block"
-            match await self._deliver(term, owner, view, loss.limit):
+            match await self._deliver(term, owner, named, loss.limit):
                 case Reply.ACCEPTED:
                     block.client.member.count("handoffs")
                     return None
@@ -126,6 +126,15 @@ class Transfers(Generic[Key]):
                 case _:
                     return f"{endpoint} refused it"
         return "this member is cut off" if block.is_cut_off else problem
+
+    def _choose_view(self, term: Term[Key], loss: Loss) -> View | None:
+        """Return the view for which the item may go to its present owner; None when it is too late."""
+        block = self._block
+        if block.ownership.may_hand_off(loss, clock()):
+            return block.view
+        # the view that took the item away skips no owner, however late it is and whatever views have followed
+        view, heir = term.heir or (None, None)
+        return view if heir is not None and heir == block.table.get(term.item) else None
 
     def _takes_items(self, view: View, endpoint: Endpoint) -> bool:
         job = self._block.job

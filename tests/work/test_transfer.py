@@ -216,3 +216,14 @@ async def test_a_voter_that_is_back_in_its_seat_after_a_suspension_delays_no_fai
     await network.crash(victim)
     await network.until(lambda: victim.endpoint not in client.member.view)
     assert (await client.add())[1] < 4.6
+
+
+@virtual(seeds=3)
+async def test_a_save_that_uses_all_its_time_arrives_although_views_pass(network):
+    """So little time is left that no owner could be skipped, but the shard has had only one next owner."""
+    held, client = await start_service(network, 2, saving=6.0, handoff_timeout=2)
+    ending = asyncio.create_task(next(iter(held.values())).end())
+    await asyncio.sleep(1)
+    await client.member.update(metadata={"a": "later view"})
+    await client.expect_all(within=6.0)
+    await ending
