@@ -89,7 +89,7 @@ class CutDetector:
         self._inherited: dict[Process, SubjectReports] = {}
         """The members' reports in earlier epochs with the same members, for the verdicts on them."""
         self._updates: dict[Process, None] = {}
-        self.is_hurried = False
+        self.is_hurried: bool = False
         """Whether updates and writes no longer wait for anything; see :meth:`hurry`."""
         self._reported: dict[Endpoint, int] = {}
         """The number of rings on which each member is reported as failed, without inferred reports."""

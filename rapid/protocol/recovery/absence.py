@@ -36,7 +36,7 @@ class Absence:
     def reset(self) -> None:
         """Forget everything, because this process enters a cluster or leaves one."""
         self._withdraw_gap()
-        self.due = inf
+        self.due: float = inf
         self._waits_until = -inf
         self._watches_until = -inf
         self._rival_heard_at = -inf
