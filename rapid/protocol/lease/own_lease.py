@@ -166,6 +166,8 @@ class OwnLease:
         while len(self._sent) > REQUESTS:
             del self._sent[next(iter(self._sent))]
         first = min(max(RETRY_AFTER * self.duration, 2 * self._slowest), self.duration)
+        if now < self.until:  # one slow answer must not put the next attempt off until the lease has ended
+            first = min(first, max(RETRY_AFTER * self.duration, (self.until - now) / 3))
         self.due = now + backoff(first, self._unanswered - 1, self.duration)
         return number
 

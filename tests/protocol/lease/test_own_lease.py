@@ -167,3 +167,11 @@ def test_a_member_whose_answers_take_long_renews_its_lease_earlier() -> None:
     quick, slow, slower = renewal(0.0), renewal(0.05 * T), renewal(0.3 * T)
     assert quick == pytest.approx(slow + 0.05 * T)
     assert quick == pytest.approx(slower + EARLIER * T)
+
+
+def test_after_one_slow_answer_a_lost_renewal_is_still_repeated_in_time() -> None:
+    own = using()
+    _, request = own.ask(10.0)
+    assert answer(own, request, 10.0 + 0.45 * T)
+    own.ask(own.due)
+    assert own.due < own.until - 0.1 * T
