@@ -8,6 +8,7 @@ import pytest
 
 from rapid.simulation.random_worlds.owning import Owning
 from tests.protocol.lease import test_leasing as leases
+from tests.protocol.lease import test_own_lease as own
 from tests.protocol.lease import test_ownership as rules
 
 from . import lease_mutants as mutants
@@ -41,6 +42,10 @@ DIRECTED: list[tuple[Mutant, Callable[[], None]]] = [
         mutants.an_answer_of_any_version_counts,
         lambda: rules.test_an_answer_counts_only_for_the_versions_of_the_claim(("p", "c", 5)),
     ),
+    (
+        mutants.former_members_are_forgotten,
+        lambda: own.test_members_that_failed_may_have_a_lease_for_its_duration(False, True),
+    ),
     (mutants.former_losers_are_forgotten, rules.test_a_former_loser_is_awaited_until_a_version_is_settled),
 ]
 WORLDS: list[tuple[Mutant, int]] = [
@@ -50,7 +55,6 @@ WORLDS: list[tuple[Mutant, int]] = [
     (mutants.releases_before_work_has_ended, 2),
     (mutants.leaves_while_it_works, 9),
     (mutants.new_owners_do_not_wait, 1),
-    (mutants.former_members_are_forgotten, 14),
 ]
 """With a world that shows it at present: others are looked at only if that fails to."""
 

@@ -59,3 +59,7 @@ def test_a_planted_bug_breaks_its_promise(planted) -> None:
         if planted.promise in broken and not run_seed(seed, only=planted.episodes).violations:
             return
     raise AssertionError(f"{planted.bug.__name__} survived {BUDGET} worlds")
+
+
+def test_voters_that_resume_beside_a_cluster_of_their_own_size_join_it():
+    assert not run_seed(301802).violations

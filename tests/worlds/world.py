@@ -35,6 +35,7 @@ class World:
         """The process on each host."""
         self.seeds = []
         self.moved = asyncio.Event()
+        self.last_crash = -inf
         """Set when an item begins to move."""
         self._late_evictions = []
         self._versions = set()
@@ -64,6 +65,8 @@ class World:
         self.ticks.compare_clocks()
         for schedule in self.plan.schedules:
             runs, limit = self.ticks.runs[schedule.name], 2 * schedule.every + min(self.ticks.skew, 30) + 3
+            # after its owner's crash, a schedule waits out the lease like any other work
+            limit += max(0.0, self.last_crash + 1.1 * self.plan.lease / (1 - self.plan.drift) + 1 - began)
             await self.wait(
                 lambda runs=runs: runs and runs[-1].term.began > began,
                 "every tick",
@@ -86,7 +89,7 @@ class World:
         self.replicas[host] = Replica(self, host, works=works)
 
     async def kill(self, replica, *, silent=False):
-        replica.stopped_until = inf
+        replica.stopped_until, self.last_crash = inf, self.network.now
         del self.replicas[replica.host]
         await self.network.crash(replica.host, silent=silent)
 

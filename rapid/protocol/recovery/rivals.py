@@ -56,7 +56,7 @@ class Rivals:
         self.unsettle(now)
 
     def unsettle(self, now: float) -> None:
-        """Let this member move for a while: it has just joined, or its cluster can never agree again."""
+        """Let this member move for a while: it has just joined or returned, or its cluster cannot agree."""
         settles_at = now + SETTLING_TIME * self._context.settings.seed_probe_interval
         self._settles_at = max(self._settles_at, settles_at)
 
@@ -78,6 +78,8 @@ class Rivals:
             if not is_known and not as_seed:
                 context.probe_address(peer)  # it may not know yet that the two are related
             may_have_worked = not theirs.recent and context.absence.on_rival(now)
+            if may_have_worked and not record.reported:
+                self.unsettle(now)  # the two have grown apart by an absence, not by anybody's choice
             if self.ranks_higher(theirs):
                 self._hold(now, theirs.cluster_id, peer)
                 moves = not theirs.quorum_lost and self._may_try(theirs.cluster_id, now)

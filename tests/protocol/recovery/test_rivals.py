@@ -92,12 +92,23 @@ def test_a_recent_cluster_waits_once_more_when_it_first_meets_a_lower_rival():
 
 def test_the_hold_is_flooded_along_the_rings_twice_a_second_at_most():
     process = member(1, 9)
+    process.run_answered(SETTLED)  # a jump in time would be a suspension
     for now, floods in ((SETTLED, True), (SETTLED + 0.49, False), (SETTLED + 0.5, True)):
         probes = {to: probe.hold for to, probe in sent_during(process, Probe, ack(5), now) if to != STRANGER}
         assert set(probes) == ({at(1), at(2)} if floods else set())
         assert all(hold[2:] == (ELSEWHERE, STRANGER) for hold in probes.values())
     assert process.node.joining_id is None, "it has settled"
     assert len(process.events(OtherClusterFound)) == 1
+
+
+@pytest.mark.parametrize("was_known", [False, True])
+def test_a_voter_that_first_hears_of_a_rival_after_a_suspension_moves(was_known):
+    process = member(1, 9)
+    process.run_answered(SETTLED)
+    if was_known:
+        process.hears(ack(5), SETTLED)
+    process.hears(ack(5), 3 * SETTLED)
+    assert (process.node.joining_id is None) is was_known
 
 
 def test_a_member_without_a_quorum_holds_only_itself():
@@ -110,6 +121,7 @@ def test_a_member_without_a_quorum_holds_only_itself():
 @pytest.mark.parametrize("now", [1.0, SETTLED])
 def test_a_notice_is_passed_on_once_and_a_member_that_may_move_probes_the_rival(now):
     process, hold = member(), HoldNotice(5, H, ELSEWHERE, STRANGER)
+    process.run_answered(now)
     probed = {to for to, _ in sent_during(process, Probe, notice(hold), now)}
     assert probed == {at(1), at(2), *[STRANGER] * (now < SETTLED)}
     assert not sent_during(process, Probe, notice(hold), now + 1)
