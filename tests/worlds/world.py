@@ -139,6 +139,8 @@ class World:
                 replica.task.result()
             if replica.cluster is None or not replica.cluster.status.is_ready:
                 return f"{replica} is not ready: {replica.cluster and replica.cluster.status}"
+            if replica.cluster.status.outranked_by is not None:  # its work is about to stop
+                return f"{replica} is outranked"
             if sorted(map(str, replica.cluster.view.endpoints)) != hosts:
                 return f"{replica} has other members: {replica.cluster.view}"
         for work in self.plan.works:

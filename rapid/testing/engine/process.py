@@ -15,7 +15,7 @@ from rapid.testing.engine.scheduler import Handle, Scheduler
 
 UPTIME = 1000.0
 """What each monotonic clock reads when a run begins."""
-UNWINDING = 10 * [asyncio.CancelledError] + 10 * [GeneratorExit]
+UNWINDING = 10_000 * [asyncio.CancelledError] + 10 * [GeneratorExit]
 """What is thrown into a coroutine after the run, until it ends. A task group outlasts any cancellation."""
 
 Lost = Callable[[BaseException | None], None]
