@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 SIZE_LIMIT = 64 * 1024 * 1024
 """The most bytes of a request, a response or a saved state."""
+COPY_STEP = 1024 * 1024
+"""The bytes of a large payload that are copied at a time."""
 HOLD = 1.0
 """The most seconds for which an owner holds a request before it answers that the item is not ready."""
 FIRST_PAUSE, LONGEST_PAUSE = 0.01, 0.2
@@ -58,7 +60,7 @@ class Request(NamedTuple):
         flagged, hold, length = _REQUEST.unpack_from(data)
         version, start = flagged & ~(_NESTED | _DRAINS), _REQUEST.size + length
         origin = Origin(version, bool(flagged & _DRAINS)) if flagged & _NESTED else None
-        return cls(data[_REQUEST.size : start], data[start:], version, hold, origin)
+        return cls(data[_REQUEST.size : start], copy_from(data, start), version, hold, origin)
 
 
 class UnknownItem(NotExecuted, PlacementError):
@@ -119,7 +121,7 @@ async def _send(
     except NotExecuted as error:
         return str(error)
     if response[:1] == RESULT:
-        return response[1:]
+        return copy_from(response, 1)
     if response[:1] == RAISED:
         raise HandlerError(f"the handler of {item!r} on {to} raised {response[1:].decode(errors='replace')}")
     return f"it is moving, or {to} is not ready to serve it"
@@ -145,6 +147,13 @@ def _explain(block: BlockState[Key], item: Key, reason: str) -> NotExecuted:
     if not reason and block.table and item not in block.table:
         return UnknownItem(f"{message}: the placing function does not return it")
     return NotExecuted(f"{message}: {reason or explain_no_owner(block.job, view)}")
+
+
+def copy_from(data: bytes, start: int) -> bytes:
+    """Return ``data[start:]``. One slice of many megabytes would hold the GIL and delay the lease."""
+    if len(data) <= 4 * COPY_STEP:
+        return data[start:]
+    return b"".join([data[at : at + COPY_STEP] for at in range(start, len(data), COPY_STEP)])
 
 
 def check_bytes(what: str, data: object) -> bytes:

@@ -20,7 +20,7 @@ from rapid.errors import NotExecuted, OutcomeUnknown, StateError
 from rapid.runtime.clock import clock
 from rapid.views.hashing import Key
 from rapid.work.assignment import find_offers, fingerprint, item_id
-from rapid.work.calls import FIRST_PAUSE, HOLD, LONGEST_PAUSE, SIZE_LIMIT
+from rapid.work.calls import FIRST_PAUSE, HOLD, LONGEST_PAUSE, SIZE_LIMIT, copy_from
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint, Member
@@ -203,7 +203,7 @@ class Transfers(Generic[Key]):
             return Reply.NEVER.value
         if (item := block.owned.get(request[_HEADER.size : start])) is None:
             return Reply.OTHER_VIEW.value
-        state = request[start:] if has_state else None
+        state = copy_from(request, start) if has_state else None
         return self._begin_term(sender, cluster_id.decode(), version, item, state).value
 
 

@@ -113,3 +113,13 @@ def test_a_blocking_singleton_takes_calls_and_hands_off_its_state():
                 first.call(b"")
         assert second.call(b"c", timeout=30) == b"abc"
         second.__exit__(None, None, None)
+
+
+@in_virtual_time
+async def test_a_large_payload_arrives_unchanged(lab):
+    async def echo(payload, token):
+        return payload
+
+    block = await lab.enter(rapid.singleton(await lab.network.add(), exclusive=True, handle=echo))
+    payload = lab.network.random.randbytes(5_000_001)
+    assert await block.call(payload) == payload
