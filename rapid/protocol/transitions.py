@@ -296,8 +296,6 @@ def take_view(
     if state.seat is not None:
         state.seat, cut, parts.member_since = None, None, now
         parts.monitor.stop()  # its probes may have failed only because of its own links
-        if before is not None and len(before.seats) == 1:
-            parts.context.absence.end_wait()
     if state.timer is not None and (
         state.timer.rejoining or is_bootstrapped(mine.size, mine.version, expected)
     ):

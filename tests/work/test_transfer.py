@@ -227,3 +227,18 @@ async def test_a_save_that_uses_all_its_time_arrives_although_views_pass(network
     await client.member.update(metadata={"a": "later view"})
     await client.expect_all(within=6.0)
     await ending
+
+
+@virtual(settings=rapid.Settings(lease=2))
+async def test_a_voter_may_leave_just_after_another_was_suspended(network):
+    held, client = await start_service(network)
+    _, stopped, leaver = held
+    network.suspend(stopped)
+    await asyncio.sleep(3.0)
+    network.resume(stopped)
+    await asyncio.sleep(0.5)
+    assert stopped.stats["suspensions"] == 1
+    await leaver.leave()
+    for _ in range(8):
+        await client.expect_all()
+        await asyncio.sleep(0.5)

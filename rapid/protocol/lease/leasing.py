@@ -90,6 +90,8 @@ class Leasing:
                 self._settled |= message.settled  # answers may arrive out of order
                 self._installed |= message.installed
                 until = context.lease.until
+                if until > now:  # not an answer from before a suspension
+                    context.absence.end_wait()
                 context.outbox.notify(
                     LeaseRenewed(mine.cluster_id, mine.version, until, self._settled, self._installed)
                 )

@@ -66,7 +66,7 @@ class Absence:
             self._end(now)
 
     def end_wait(self) -> None:
-        """Stop waiting after a suspension: each majority has a voter that stayed, and waits if it must."""
+        """Stop waiting after a suspension, because a majority without this voter grants leases anyway."""
         self._waits_until = -inf
 
     def follow(self, mine: Configuration, now: float) -> bool:

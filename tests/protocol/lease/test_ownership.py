@@ -207,3 +207,22 @@ def test_a_hand_off_skips_an_owner_only_while_that_cannot_begin() -> None:
     mine.follow("c", 7, [], 9.0, skipped=False, granted=5.0)
     assert mine.may_hand_off(loss, 15.0 - WAIT - 0.01)
     assert not mine.may_hand_off(loss, 15.0 - WAIT + 0.01)
+
+
+def test_items_that_are_lost_over_a_gap_get_no_extension(mine: Ownership[str]) -> None:
+    mine.follow("c", 9, [], 9.0, skipped=True, granted=5.0)
+    mine.renewed("c", 9, 12.0, settled=False)
+    assert (mine.loss.until, mine.loss.limit) == (10.0, 10.0)
+
+
+def test_a_version_that_another_cluster_has_settled_clears_no_holder(mine: Ownership[str]) -> None:
+    mine.follow("other", 1, ["x"], 3.0, skipped=False, handoffs={"p": 9.0})
+    assert list(mine.awaited(3.0)) == ["p"]
+
+
+def test_received_items_keep_the_versions_of_their_own_claims(mine: Ownership[str]) -> None:
+    mine.follow("c", 6, ["x"], 3.0, skipped=False)
+    mine.follow("c", 7, ["x", "y"], 3.0, skipped=False)
+    assert mine.receive("c", 6, "x")
+    assert mine.receive("c", 7, "y")
+    assert not mine.receive("c", 6, "y")
