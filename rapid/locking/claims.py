@@ -82,7 +82,7 @@ class Claims:
         self._news: dict[int, Claim] = {}
         self._unconfirmed: list[Claim] = []
         self.all: dict[int, Claim] = {}
-        self.changed = Wakeup()
+        self.changed: Wakeup = Wakeup()
         self.end: RapidError | None = None
         """The error for further claims, once the block has begun to end."""
 

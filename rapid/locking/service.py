@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
     from rapid.protocol.outputs import LeaseRenewed
     from rapid.runtime.feed import Changes
+    from rapid.runtime.lease_client import LeaseClient
 
 PREFIX = "rapid.locks:"
 """Begins the name of a block's singleton and of its service."""
@@ -36,7 +37,8 @@ class Service:
     offer = None
 
     def __init__(self, cluster: Cluster, name: str) -> None:
-        self.client = client = cluster.lease_client
+        client = cluster.lease_client
+        self.client: LeaseClient = client
         self._cluster, self._name, self._views = cluster, name, Views(client, PREFIX + name)
         self.started: Future[None] = uncancellable_future()
         self._ended: Future[None] = uncancellable_future()
@@ -44,7 +46,7 @@ class Service:
         self._context.run(current.set, client.member.environment)
         self._thread = client.member.environment.library_loop()
         self._loop = self._thread.enter(self._end)
-        self.claims = Claims(client, self._loop)
+        self.claims: Claims = Claims(client, self._loop)
         self._loop.call_soon_threadsafe(self._start, context=self._context.copy())
 
     def retire(self) -> Future[None]:
