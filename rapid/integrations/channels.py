@@ -40,7 +40,7 @@ _EXIT_TIMEOUT = 10.0
 Result = TypeVar("Result")
 
 
-class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]
+class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     """Connects the consumers of several workers, in place of channels_redis::
 
         CHANNEL_LAYERS = {

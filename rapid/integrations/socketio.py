@@ -24,7 +24,7 @@ _HANDED_OVER = 64
 """Messages that wait for the server. The others wait in the block, whose queue reports an overflow."""
 
 
-class RapidManager(AsyncPubSubManager):  # type: ignore[misc]
+class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio has no types
     """Connects the servers of several workers: ``AsyncServer(client_manager=RapidManager("/run/chat"))``.
 
     It replaces ``AsyncRedisManager``, with the promises of :class:`rapid.messages`. A worker joins at its

@@ -28,11 +28,11 @@ FEW_VOTERS = (
 Result = TypeVar("Result")
 
 
-class NotNeededError(api.RendezvousGracefulExitError, api.RendezvousClosedError):  # type: ignore[misc]
+class NotNeededError(api.RendezvousGracefulExitError, api.RendezvousClosedError):  # type: ignore[misc]  # as below
     """The job has ended while this node stood by."""
 
 
-class Handler(api.RendezvousHandler):  # type: ignore[misc]
+class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent when types are checked
     """The handler of one torchrun agent; see ``docs/torchrun.md``."""
 
     use_agent_store = True
