@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import fields, replace
+from dataclasses import dataclass, fields, replace
 from math import inf
 from typing import Any
 
 from rapid.arguments import require_number
 from rapid.durations import require_seconds
 from rapid.errors import SettingsError
-from rapid.records import dataclass
+from rapid.values import public_value
 
 
+@public_value
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
     """How one member detects, agrees, joins and leaves.

@@ -14,7 +14,7 @@ PACKAGE = Path(__file__).parent.parent / "rapid"
 
 BELOW = {"overlay", "detection", "consensus", "protocol"}
 """The packages below the line: sans-IO."""
-PLAIN = {"errors", "settings", "arguments", "durations", "records"}
+PLAIN = {"errors", "settings", "arguments", "durations", "values"}
 """Values that every layer may use."""
 TOLD = {"views"}
 """The values that applications receive: as pure as the core."""
@@ -23,8 +23,8 @@ ALLOWED = {
     "counters": set[str](),
     "durations": {"errors"},
     "arguments": {"errors", "durations"},
-    "records": set[str](),
-    "settings": {"errors", "arguments", "durations", "records"},
+    "values": set[str](),
+    "settings": {"errors", "arguments", "durations", "values"},
     "overlay": PLAIN,
     "detection": PLAIN | {"overlay"},
     "consensus": PLAIN | {"overlay"},

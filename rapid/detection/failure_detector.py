@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from math import erfc, fsum, inf, log10, sqrt
 from typing import Protocol, runtime_checkable
 
 from rapid.arguments import require_number, require_whole
 from rapid.errors import SettingsError
-from rapid.records import dataclass
+from rapid.values import public_value
 
 
 @runtime_checkable
@@ -47,6 +48,7 @@ class FailureDetector(Protocol):
 FailureDetectorFactory = Callable[[], FailureDetector]
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class WindowedDetector:
     """A subject is faulty when ``failures`` of the last ``window`` probes failed. This is the default.
@@ -73,6 +75,7 @@ class WindowedDetector:
         return _WindowedState(self)
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class ConsecutiveDetector:
     """A subject is faulty when the last ``failures`` probes all failed. One answer clears it.
@@ -96,6 +99,7 @@ class ConsecutiveDetector:
         return _ConsecutiveState(self.failures)
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class PhiAccrualDetector:
     """A subject is faulty when its silence is improbable, given how it answered before.

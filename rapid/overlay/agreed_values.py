@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cached_property
 
 import xxhash
-
-from rapid.records import dataclass
 
 VALUE_LIMIT = 256 * 1024
 """The maximum size of one value, in bytes."""

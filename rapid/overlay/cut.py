@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from operator import attrgetter
 
 import xxhash
@@ -11,7 +11,7 @@ import xxhash
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.member import Endpoint, Identifier, Member, Metadata, NodeId
 from rapid.overlay.steps import AT_ONCE, Work, complete, portions
-from rapid.records import dataclass
+from rapid.values import public_value
 
 _UNKNOWN: Mapping[str, str] = Metadata()
 _REMOVAL_ORDER = attrgetter("endpoint", "node_id", "left")
@@ -24,6 +24,7 @@ class CutDigest(Identifier):
     __slots__ = ()
 
 
+@public_value
 @dataclass(frozen=True, slots=True, order=True)
 class Removal:
     """A member that was removed from the view, because it left or because it failed."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from ipaddress import IPv6Address
 from random import Random
 from typing import NamedTuple, NoReturn, Self
 
 from rapid.errors import EndpointError, MetadataError, SettingsError
-from rapid.records import dataclass
+from rapid.values import public_value
 
 METADATA_LIMIT = 16 * 1024
 PACKED_OFFERS = "rapid.work.packed"
@@ -212,6 +212,7 @@ class Metadata(dict[str, str]):
 _NO_METADATA: Mapping[str, str] = Metadata()
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class Member:
     """One process in a cluster, as listed in one view.

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from rapid.overlay.member import ClusterId, Endpoint
-from rapid.records import dataclass
+from rapid.values import public_value
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class Evicted:
     """The cluster continued without this member.
@@ -26,6 +28,7 @@ class Evicted:
     """Whether the member joins again by itself."""
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class RejoinDelayed:
     """This evicted member has not been readmitted yet, and keeps trying.
@@ -39,6 +42,7 @@ class RejoinDelayed:
     """The reason for the delay, as text for people."""
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class RejoinFailed:
     """This evicted member has given up joining again. It is closed, and this is the last change.
@@ -50,6 +54,7 @@ class RejoinFailed:
     """The reason for giving up, as text for people."""
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class QuorumLost:
     """This member cannot agree with a majority on the view, or on a change to it.
@@ -64,6 +69,7 @@ class QuorumLost:
     """The version of the view that cannot be agreed on."""
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class QuorumRestored:
     """This member agrees with a majority again, after a :class:`QuorumLost`.
@@ -76,6 +82,7 @@ class QuorumRestored:
     """The version of the current view."""
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class OtherClusterFound:
     """A member of another cluster answers at the address of a seed or of a member.

@@ -6,6 +6,7 @@ application gives to its cluster; processes with different names do not form a c
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, NamedTuple
 
@@ -15,7 +16,6 @@ from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.records import dataclass
 
 PROTOCOL_VERSION = 1
 JOINERS_LIMIT = 64

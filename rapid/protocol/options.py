@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from rapid.detection.alert import Alert
 from rapid.detection.failure_detector import FailureDetectorFactory
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import PROTOCOL_LEVEL, ClusterId, checked_cluster_name
-from rapid.records import dataclass
 from rapid.settings import Settings, require_consistent
 
 

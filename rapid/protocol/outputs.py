@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
+from dataclasses import dataclass
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
@@ -16,7 +17,6 @@ from rapid.protocol.events import QuorumLost as QuorumLost
 from rapid.protocol.events import QuorumRestored as QuorumRestored
 from rapid.protocol.events import VotersMissing as VotersMissing
 from rapid.protocol.messages import Message
-from rapid.records import dataclass
 
 
 @dataclass(slots=True)

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from random import Random
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -27,7 +27,6 @@ from rapid.protocol.outputs import (
     LeaseRenewed,
     Left,
 )
-from rapid.records import dataclass
 from rapid.runtime import process_exit
 from rapid.runtime.clock import wall_clock_origin
 from rapid.runtime.contained import contained

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, cast
 
 from rapid.arguments import require_bool, require_callable, require_flag, require_whole
@@ -12,7 +13,6 @@ from rapid.errors import MetadataError, SettingsError
 from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS
 from rapid.protocol.lease.offers import OFFERS
 from rapid.protocol.options import NodeOptions
-from rapid.records import dataclass
 from rapid.settings import Settings
 
 if TYPE_CHECKING:

@@ -6,6 +6,7 @@ import asyncio
 import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
@@ -13,7 +14,6 @@ from rapid.errors import EndpointError
 from rapid.log import log
 from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.parsing import normalize_address
-from rapid.records import dataclass
 from rapid.runtime.contained import is_own_end
 from rapid.settings import Settings
 from rapid.transport import resolver

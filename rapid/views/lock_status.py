@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from rapid.values import public_value
 
+
+@public_value
 @dataclass(frozen=True, slots=True)
 class LockStatus:
     """A lock that one member holds or awaits; see :meth:`rapid.Cluster.survey_locks`."""

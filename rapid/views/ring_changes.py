@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import Generic
 
 from rapid.arguments import require_callable
 from rapid.overlay.member import Endpoint
 from rapid.protocol.events import Evicted
-from rapid.records import dataclass
 from rapid.views.hashing import HashRing, Key, checked_keys, require_ring
 from rapid.views.view import Change, View, ViewChange, ViewGap
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import StrEnum
 
 from rapid.overlay.member import Endpoint
-from rapid.records import dataclass
+from rapid.values import public_value
 from rapid.views.view import (
     Change,
     Evicted,
@@ -68,6 +69,7 @@ class MemberState(StrEnum):
                 return self
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
     """A member's state and newest view, both of the same moment; see :attr:`rapid.Cluster.status`."""

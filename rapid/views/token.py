@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass
 from typing import Self, cast
 
 from rapid.errors import TokenError
 from rapid.overlay.member import ClusterId
-from rapid.records import dataclass
+from rapid.values import public_value
 
 _TEXT = re.compile(r"([0-9a-f]{32}):(0|[1-9][0-9]{0,19})")
 _LOCK_TEXT = re.compile(_TEXT.pattern + r"\.([1-9][0-9]{0,19})")
 _VERSION_BYTES = 8
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class FencingToken:
     """The name of one view, ordered by ``version`` among those of the same cluster.
@@ -93,6 +95,7 @@ class FencingToken:
         return other._rank()
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class LockToken(FencingToken):
     """The token of one grant of a lock. One view has many, so compare whole tokens or their 32 bytes."""

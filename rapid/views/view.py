@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import KW_ONLY, InitVar, fields, replace
+from dataclasses import KW_ONLY, InitVar, dataclass, fields, replace
 from functools import cached_property, lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
@@ -18,7 +18,6 @@ from rapid.protocol.events import QuorumRestored as QuorumRestored
 from rapid.protocol.events import RejoinDelayed as RejoinDelayed
 from rapid.protocol.events import RejoinFailed as RejoinFailed
 from rapid.protocol.lease.offers import Offer, is_idle, select_offers
-from rapid.records import dataclass
 from rapid.views import hashing as placement
 from rapid.views.token import FencingToken
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from rapid.records import dataclass
+from dataclasses import dataclass
+
+from rapid.values import public_value
 
 SAMPLE = 100
 """The most items that a status names."""
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class WorkStatus:
     """One singleton or one block of shards on one member; see :attr:`rapid.Cluster.work`."""

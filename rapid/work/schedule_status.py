@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from datetime import datetime
 
 from rapid.overlay.member import Endpoint
-from rapid.records import dataclass
+from rapid.values import public_value
 
 
+@public_value
 @dataclass(frozen=True, slots=True)
 class ScheduleStatus:
     """The record of one schedule, and what the members do with it; see :meth:`rapid.Cluster.schedules`."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from math import inf
 
 from rapid.overlay.bounded import BoundedDict
@@ -12,7 +13,6 @@ from rapid.protocol.outputs import OtherClusterFound
 from rapid.protocol.recovery.hold import hold_time
 from rapid.protocol.recovery.ranking import ClusterSummary, may_move, outranks
 from rapid.protocol.recovery.search import Search
-from rapid.records import dataclass
 
 REMEMBERED = 16
 """How many other clusters are remembered."""

@@ -1,0 +1,46 @@
+"""What the public frozen dataclasses need beyond the standard decorator."""
+
+from __future__ import annotations
+
+from dataclasses import MISSING, FrozenInstanceError, fields
+from typing import Any, TypeVar
+
+_Class = TypeVar("_Class", bound=type)
+
+
+def public_value(cls: _Class) -> _Class:
+    """Let a frozen dataclass with slots load the pickles of earlier releases, and be subclassed.
+
+    Apply it above ``@dataclass``. With slots, the standard guards refer to a class that the decorator has
+    discarded, and raise ``TypeError`` for any attribute that is not a field.
+    """
+    names = {field.name for field in fields(cls)}
+
+    def set_attribute(self: object, name: str, value: object) -> None:
+        if type(self) is cls or name in names:
+            raise FrozenInstanceError(f"cannot assign to field {name!r}")
+        object.__setattr__(self, name, value)
+
+    def delete_attribute(self: object, name: str) -> None:
+        if type(self) is cls or name in names:
+            raise FrozenInstanceError(f"cannot delete field {name!r}")
+        object.__delattr__(self, name)
+
+    methods = {"__setattr__": set_attribute, "__delattr__": delete_attribute, "__setstate__": _set_state}
+    for name, method in methods.items():
+        setattr(cls, name, method)
+    return cls
+
+
+def _set_state(self: Any, state: list[object] | dict[str, object]) -> None:
+    """Restore a pickle. An earlier release may have had no slots, or lacked the last fields."""
+    if not isinstance(state, dict):
+        state = {field.name: value for field, value in zip(fields(self), state, strict=False)}
+    for field in fields(self):
+        if field.name in state:
+            value = state[field.name]
+        else:
+            value = field.default if field.default_factory is MISSING else field.default_factory()
+        if value is MISSING:
+            raise TypeError(f"the pickle of a {type(self).__name__} lacks the field {field.name!r}")
+        object.__setattr__(self, field.name, value)
