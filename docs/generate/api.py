@@ -6,22 +6,27 @@ import ast
 import re
 from collections.abc import Iterator
 
-from docs.generate import markdown
-from docs.generate.source import Definition, members, public, tree
+from docs.generate import contents, markdown
+from docs.generate.source import Definition, is_internal, members, public, tree
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 WIDTH = 100
 """Signatures that are longer get one line for each parameter."""
+_PRIVATE = re.compile(r"(self|cls)$|_")
+"""Matches the parameters that a caller does not pass."""
 
 
 def sections() -> Iterator[str]:
     """Yield the paragraphs of the page."""
     yield "# Python API"
-    yield " · ".join(f"[`{module}`](#module-{_anchor(module)})" for module in public())
-    for module, names in public().items():
+    modules = sorted(public(), key=contents.rank_module)
+    yield " · ".join(f"[`{module}`](#module-{_anchor(module)})" for module in modules)
+    for module in modules:
+        names = public()[module]
         yield f"## Module `{module}`"
         yield markdown.docstring(ast.get_docstring(tree(module)) or "")
-        ordered = sorted(names, key=lambda name: (_is_error(names[name]), name.lower(), name))
+        shown = [name for name in names if not contents.is_hidden(f"{module}.{name}")]
+        ordered = sorted(shown, key=lambda name: (_is_error(names[name]), contents.rank_name(name)))
         paths = {name: f"{module}.{name}" for name in ordered}
         anchors = _unique_anchors(paths)
         yield ", ".join(f"[`{name}`](#{anchors[name]})" for name in ordered)
@@ -57,8 +62,12 @@ def _describe(found: Definition) -> Iterator[str]:
 
 
 def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
-    parts = members(found)
-    bases = ", ".join(found.code(base) for base in node.bases if not found.code(base).startswith("_"))
+    parts = {
+        name: one for name, one in members(found).items() if not contents.is_hidden(f"{found.name}.{name}")
+    }
+    bases = ", ".join(
+        found.code(base) for base in node.bases if not is_internal(found.module, found.code(base))
+    )
     lines = [f"class {found.name}({bases})" if bases else f"class {found.name}"]
     if constructor := parts.pop("__init__", None):
         lines.append(_signature(constructor, found.name))
@@ -106,14 +115,16 @@ def _assignment(found: Definition) -> str:
     target = node.target if isinstance(node, ast.AnnAssign) else node.targets[0]
     # the value of ``self.name = ...`` is not a default
     if node.value is not None and isinstance(target, ast.Name):
-        text += f" = {found.code(node.value)}"
+        value = found.code(node.value)
+        # ``field(...)`` configures the dataclass, and says nothing to its user
+        text += "" if value.startswith("field(") else f" = {value}"
     return text
 
 
 def _signature(found: Definition, constructor_of: str = "") -> str:
     node = found.node
     assert isinstance(node, Function)
-    parameters = [one for one in _parameters(found, node.args) if one not in ("self", "cls")]
+    parameters = [one for one in _parameters(found, node.args) if not _PRIVATE.match(one)]
     start, end = f"{constructor_of}(", ")"
     if not constructor_of:
         marks = sorted(_decorators(found, node) & {"classmethod", "staticmethod"})
@@ -127,6 +138,8 @@ def _signature(found: Definition, constructor_of: str = "") -> str:
 def _parameters(found: Definition, arguments: ast.arguments) -> Iterator[str]:
     def describe(argument: ast.arg, default: ast.expr | None = None) -> str:
         annotation = f": {found.code(argument.annotation)}" if argument.annotation else ""
+        if (argument.arg, annotation) == ("cluster", ": Host"):
+            annotation = ": Cluster"  # blocks name a private protocol, which only Cluster implements
         return argument.arg + annotation + (f" = {found.code(default)}" if default else "")
 
     positional = [*arguments.posonlyargs, *arguments.args]

@@ -125,6 +125,13 @@ def public() -> dict[str, dict[str, Definition]]:
     return modules
 
 
+def is_internal(module: str, base: str) -> bool:
+    """Return whether a base class, as a module writes it, is the library's own and not public."""
+    found = resolve(module, base.partition("[")[0])
+    shown = {one.node for names in public().values() for one in names.values()}
+    return base.startswith("_") or (found is not None and found.node not in shown)
+
+
 def members(owner: Definition) -> dict[str, Definition]:
     """Return a class's constructor and public members, including those of its non-public bases."""
     assert isinstance(owner.node, ast.ClassDef)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import ast
+import re
 from importlib import import_module
 from types import ModuleType
 
 import pytest
 
-from docs.generate import markdown, pages
+from docs.generate import contents, markdown, pages
 from docs.generate.source import members, public
 
 from .blocks import PAGES, ROOT, python
@@ -27,8 +28,17 @@ def test_every_name_that_a_module_exports_has_a_heading(module: str) -> None:
     text = (pages.REFERENCE / "api.md").read_text(encoding="utf-8")
     loaded = import_module(module)
     for name in loaded.__all__:
+        if contents.is_hidden(f"{module}.{name}"):
+            continue
         kind = "## Module" if isinstance(getattr(loaded, name), ModuleType) else "###"
         assert f"{kind} `{module}.{name}`" in text
+
+
+def test_the_reference_begins_with_the_cluster_and_hides_internals() -> None:
+    text = pages.render("api.md")
+    assert re.findall(r"(?m)^### `(.*)`", text)[0] == "rapid.Cluster"
+    assert "Changes.close()" in text
+    assert [name for name in ("Changes.put", "Changes(", "lease_client", "LeaseClient") if name in text] == []
 
 
 def test_everything_public_has_a_docstring() -> None:
