@@ -58,6 +58,7 @@ COUNTERS: Final[dict[str, str]] = {
     "other_clusters_found": "Other clusters that the application was notified of.",
     "clusters_replaced": "New clusters that this member has formed after most voters had ended.",
     "outranked": "Times that this cluster stopped its exclusive work because another one outranks it.",
+    "stand_ins_declined": "Lease requests that this non-voter ignored while it awaited its own lease.",
     "suspensions": "Times that this process stood still for more than a lease, and paused its grants.",
     "merges_started": "Attempts to join another cluster while this member stays in its own.",
     "merges_failed": "Attempts to join another cluster that failed.",

@@ -70,6 +70,9 @@ class Leasing:
         match message:
             case LeaseRequest() | LeaseQuery() if message.duration != context.lease.duration:
                 context.outbox.reject("lease_of_other_duration", message.sender)
+            case LeaseRequest() if not self._epoch.votes and context.lease.is_waiting:
+                # the voters are slow for this member too, and every stand-in would add its queries
+                context.stats["stand_ins_declined"] += 1
             case LeaseRequest(number=number):
                 if self._keeper is None:
                     first = context.rng.getrandbits(NUMBER_BITS)

@@ -171,6 +171,11 @@ class OwnLease:
         self.due = now + backoff(first, self._unanswered - 1, self.duration)
         return number
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the last request has not been answered yet."""
+        return self.used and self._unanswered > 0
+
     def is_due_soon(self, now: float) -> bool:
         """Return whether an answer to a keeper should contain a request, because one is due about now."""
         is_first = not self._sent and self.due < now + FIRST_SPREAD * self.duration

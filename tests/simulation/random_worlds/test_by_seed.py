@@ -79,6 +79,7 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (PowerLoss, 14070634),
     (PowerLoss, 14079674),
     (PowerLoss, 14084194),
+    (Overloaded, 52003943),
     (Recycled, 0),
     (Owning, 1001567),
     (Recycled, 1),
