@@ -24,10 +24,9 @@ from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration, have_packed_offers
 from rapid.overlay.cut import Cut, Removal, described
 from rapid.overlay.member import (
+    LEVEL_0_1,
+    LEVEL_0_2,
     LEVEL_0_3,
-    RECOVERY_LEVEL,
-    VALUES_LEVEL,
-    VOTERS_LEVEL,
     Endpoint,
     Member,
     level_of,
@@ -151,7 +150,7 @@ class CutDetector:
             return "revision_mismatch"
         elif alert.revision and alert.status not in (Status.DOWN, WITHDRAWN):
             return "not_withdrawable"
-        if alert.status is UPDATED and subject == member and configuration.level < RECOVERY_LEVEL:
+        if alert.status is UPDATED and subject == member and configuration.level < LEVEL_0_2:
             return "update_without_change"
         adds = up or alert.status is UPDATED
         if adds and reports is None and memory_size.of_joiner(subject) > self._room:
@@ -447,9 +446,9 @@ class CutDetector:
             yield 2 * len(portion)
         if not all(member.votes for member in (*joined.values(), *updated.values())):
             # an older joiner would count the votes of non-voters; leave it out, and its retry is refused
-            joined = {at: one for at, one in joined.items() if level_of(one) >= VOTERS_LEVEL}
+            joined = {at: one for at, one in joined.items() if level_of(one) >= LEVEL_0_1}
         if writes or self._configuration.values:
-            joined = {at: one for at, one in joined.items() if level_of(one) >= VALUES_LEVEL}
+            joined = {at: one for at, one in joined.items() if level_of(one) >= LEVEL_0_2}
         older = [at for at, one in joined.items() if level_of(one) < LEVEL_0_3]
         if older and (self._configuration.has_packed_offers or have_packed_offers(updated.values())):
             for at in older:  # it could not read the view

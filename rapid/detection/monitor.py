@@ -14,13 +14,11 @@ from rapid.detection.backoff import backoff
 from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
 from rapid.detection.link_quality import LinkQuality
 from rapid.detection.subject_reports import ring_bits
-from rapid.detection.timer_lag import TimerLag
+from rapid.detection.timer_lag import TIMEOUT_PER_LAG, TimerLag
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member, NodeId, may_resume
 from rapid.settings import Settings
 
-LAG_FACTOR = 5
-"""Each half of the probe timeout grows by this multiple of the timer lag."""
 LAG_PER_SKIPPED_PROBE = 0.05
 """Seconds of timer lag for which one probe of a healthy subject is skipped."""
 MAX_SKIPPED_PROBES = 3
@@ -467,7 +465,7 @@ class Monitor:
 
     def _answer_timeout(self, now: float) -> float:
         """Return the seconds to wait for an answer to each message of a probe."""
-        return self._settings.probe_timeout / 2 + LAG_FACTOR * self._lag_at(now)
+        return (self._settings.probe_timeout + TIMEOUT_PER_LAG * self._lag_at(now)) / 2
 
     def _align(self, size: int) -> None:
         """Take the phase of this member's group. The groups divide the period of stable subjects evenly."""

@@ -11,6 +11,10 @@ HALF_LIFE = 1.0
 """Seconds after which a measured delay counts half."""
 ACCURACY = 0.005
 """Seconds of delay that are normal for any timer and do not count as lag."""
+TIMEOUT_PER_LAG = 10
+"""A wait for an answer grows by this multiple of the lag: the answer passes several late queues."""
+PAUSE_PER_LAG = 8
+"""A pause between gossip batches or coordinators is this multiple of the lag, which spares a busy machine."""
 
 
 class TimerLag:

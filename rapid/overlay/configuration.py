@@ -15,13 +15,12 @@ from rapid.errors import ConfigurationError
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues, Value
 from rapid.overlay.cut import Cut, Removal, described
 from rapid.overlay.member import (
+    LEVEL_0_1,
+    LEVEL_0_2,
     LEVEL_0_3,
     LEVEL_KEY,
     PACKED_OFFERS,
     PROTOCOL_LEVEL,
-    RECOVERY_LEVEL,
-    VALUES_LEVEL,
-    VOTERS_LEVEL,
     ClusterId,
     Endpoint,
     Identifier,
@@ -179,31 +178,31 @@ class Configuration:
         """Return the reason why the joiner's protocol level prevents it from joining, or None."""
         if self.has_seat(joiner):
             return None  # an upgraded voter keeps its node id
-        if joiner.node_id.level < VOTERS_LEVEL and self._non_voters:
+        if joiner.node_id.level < LEVEL_0_1 and self._non_voters:
             return (
                 f"it speaks level {joiner.node_id.level} of the protocol, and this cluster has members that "
-                f"do not vote, which needs level {VOTERS_LEVEL}; install a newer version there"
+                f"do not vote, which needs level {LEVEL_0_1}; install a newer version there"
             )
-        if joiner.node_id.level < VALUES_LEVEL and self.values:
+        if joiner.node_id.level < LEVEL_0_2 and self.values:
             return (
                 f"it speaks level {joiner.node_id.level} of the protocol, and this cluster keeps schedules "
-                f"or placement plans, which needs level {VALUES_LEVEL}; install a newer version there"
+                f"or placement plans, which needs level {LEVEL_0_2}; install a newer version there"
             )
         if joiner.node_id.level < LEVEL_0_3 and self.has_packed_offers:
             return (
                 f"it speaks level {joiner.node_id.level} of the protocol, and this cluster has members with "
                 f"very many blocks, which needs level {LEVEL_0_3}; install a newer version there"
             )
-        if not joiner.votes and self.level < VOTERS_LEVEL:
+        if not joiner.votes and self.level < LEVEL_0_1:
             return (
-                f"it does not vote, which needs level {VOTERS_LEVEL} of the protocol, and some members speak "
+                f"it does not vote, which needs level {LEVEL_0_1} of the protocol, and some members speak "
                 f"level {self.level}; install a newer version there first"
             )
         return None
 
     def write_problem(self, write: Value) -> str | None:
         """Return why this configuration cannot take a write, or None when it can."""
-        if self.level < VALUES_LEVEL:
+        if self.level < LEVEL_0_2:
             return f"some members speak level {self.level} of the protocol, which has no agreed values"
         if write.deletes and not self._deletes_values:
             return f"some members speak a level below {LEVEL_0_3} of the protocol, which deletes no values"
@@ -463,7 +462,7 @@ class Configuration:
         if not (self.values or cut.writes):
             return None
         # a member of an older version would ignore the values, and compute another digest
-        if self.level < VALUES_LEVEL or any(level_of(member) < VALUES_LEVEL for member in cut.joined):
+        if self.level < LEVEL_0_2 or any(level_of(member) < LEVEL_0_2 for member in cut.joined):
             return "a member would not know agreed values"
         if not self._deletes_values and any(write.deletes for write in cut.writes):
             return "a member would keep a deleted value"
@@ -485,7 +484,7 @@ class Configuration:
     def _seats_after(self, cut: Cut) -> tuple[Member, ...]:
         """Return the seats after a cut. A joining voter, or any process at its address, takes a seat over."""
         free = SEATED_VOTERS - self._voting_members_after(cut)
-        if free <= 0 or min((self.level, *map(level_of, (*cut.joined, *cut.updated)))) < RECOVERY_LEVEL:
+        if free <= 0 or min((self.level, *map(level_of, (*cut.joined, *cut.updated)))) < LEVEL_0_2:
             return ()
         failed = (self.member(removal.endpoint) for removal in cut.removed if not removal.left)
         new = [_as_seat(one) for one in failed if one is not None and one.votes and is_durable(one)]
@@ -541,7 +540,7 @@ class Configuration:
 
 def _as_seat(voter: Member) -> Member:
     """Return a voter as its seat keeps it: with its level, and without other metadata."""
-    stated = {LEVEL_KEY: str(level_of(voter))} if voter.node_id.level < RECOVERY_LEVEL else {}
+    stated = {LEVEL_KEY: str(level_of(voter))} if voter.node_id.level < LEVEL_0_2 else {}
     return Member(voter.endpoint, voter.node_id, stated)
 
 

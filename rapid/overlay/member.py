@@ -105,18 +105,12 @@ def _is_ipv6(host: str) -> bool:
 
 PROTOCOL_LEVEL = 4
 """The level of the protocol that this version speaks."""
-VOTERS_LEVEL = 2
-"""The first level with members that do not vote, and with updates."""
-VALUES_LEVEL = 3
-"""The first level with agreed values."""
-SPONSOR_LEVEL = 3
-"""The first level at which joiners probe each other, and members without a vote forward decisions."""
-CONVERGECAST_LEVEL = 3
-"""The first level at which large clusters collect alerts and votes along a tree."""
-RECOVERY_LEVEL = 3
-"""The first level with seats, and with leases through members that do not vote."""
+LEVEL_0_1 = 2
+"""The level of version 0.1: members that do not vote, updates and leases."""
+LEVEL_0_2 = 3
+"""The level of version 0.2: offers, agreed values, seats, sponsors, and the tree for alerts and votes."""
 LEVEL_0_3 = 4
-"""The first level with the features of version 0.3; docs/design.md lists them."""
+"""The level of version 0.3; docs/design.md lists its features."""
 LEVEL_KEY = "rapid.level"
 """The metadata key in which an upgraded member states its level, since its state file keeps its node id."""
 _LEVEL_MARK = b"rpd\xfe"
@@ -165,7 +159,7 @@ class NodeId(Identifier):
     def draw(cls, rng: Random, level: int = PROTOCOL_LEVEL, *, durable: bool = False) -> NodeId:
         """Draw the id of a new process that speaks this level. A ``durable`` one has a state file."""
         drawn = bytearray(rng.randbytes(cls.SIZE))
-        if level >= RECOVERY_LEVEL:
+        if level >= LEVEL_0_2:
             drawn[_DURABLE_AT] = drawn[_DURABLE_AT] & ~1 | durable
         if level > 1:
             drawn[-len(_LEVEL_MARK) - 1 :] = _LEVEL_MARK + bytes([level])
@@ -246,14 +240,14 @@ def level_of(member: Member) -> int:
 
 def is_durable(member: Member) -> bool:
     """Return whether a member is known to have a state file."""
-    if member.node_id.level < RECOVERY_LEVEL:
+    if member.node_id.level < LEVEL_0_2:
         return LEVEL_KEY in member.metadata
     return bool(member.node_id[_DURABLE_AT] & 1)
 
 
 def may_resume(member: Member) -> bool:
     """Return whether a member may have a state file. Older node ids do not tell."""
-    return is_durable(member) or member.node_id.level < RECOVERY_LEVEL
+    return is_durable(member) or member.node_id.level < LEVEL_0_2
 
 
 def checked_cluster_name(name: str) -> str:

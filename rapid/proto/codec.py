@@ -154,7 +154,7 @@ def _pack_probe(message: Probe) -> pb.Probe:
         quorum_lost=message.quorum_lost,
         recent=message.recent,
         cluster_name=message.cluster_name,
-        hold=values.hold(message.hold),
+        hold=values.embargo(message.embargo),
     )
 
 
@@ -171,7 +171,7 @@ def _unpack_probe(raw: pb.Probe, sender: Endpoint) -> Probe:
         raw.quorum_lost,
         raw.recent,
         cluster_name=read_name(raw.cluster_name),
-        hold=values.read_hold(raw),
+        embargo=values.read_embargo(raw),
     )
 
 
@@ -187,7 +187,7 @@ def _pack_probe_ack(message: ProbeAck) -> pb.ProbeAck:
         quorum_lost=message.quorum_lost,
         recent=message.recent,
         cluster_name=message.cluster_name,
-        hold=values.hold(message.hold),
+        hold=values.embargo(message.embargo),
     )
 
 
@@ -204,7 +204,7 @@ def _unpack_probe_ack(raw: pb.ProbeAck, sender: Endpoint) -> ProbeAck:
         raw.quorum_lost,
         raw.recent,
         cluster_name=read_name(raw.cluster_name),
-        hold=values.read_hold(raw),
+        embargo=values.read_embargo(raw),
     )
 
 
@@ -249,7 +249,7 @@ def _pack_join_reply(message: JoinReply) -> pb.JoinReply:
         old_observers=map(values.endpoint, message.old_observers),
         recent=message.recent,
         cluster_name=message.cluster_name,
-        hold=values.hold(message.hold),
+        hold=values.embargo(message.embargo),
         remembers=message.remembers,
         crowd=message.crowd,
     )
@@ -272,7 +272,7 @@ def _unpack_join_reply(raw: pb.JoinReply, sender: Endpoint) -> JoinReply:
         tuple(map(read_endpoint, bounded(raw.old_observers, RING_LIMIT))),
         raw.recent,
         cluster_name=read_name(raw.cluster_name),
-        hold=values.read_hold(raw),
+        embargo=values.read_embargo(raw),
         remembers=raw.remembers,
         crowd=raw.crowd,
     )

@@ -30,7 +30,7 @@ from rapid.overlay.member import (
 from rapid.proto import rapid_pb2 as pb
 from rapid.proto import value_parts
 from rapid.proto.members import JOINED, UPDATED, encode_members
-from rapid.protocol.messages import HoldNotice
+from rapid.protocol.messages import EmbargoNotice
 
 FRAME: Final = "frame"
 """The bytes are not a valid frame."""
@@ -189,19 +189,19 @@ def read_seats(raw: pb.Snapshot) -> tuple[Member, ...]:
     return seats
 
 
-def hold(value: HoldNotice | None) -> pb.HoldNotice | None:
+def embargo(value: EmbargoNotice | None) -> pb.HoldNotice | None:
     if value is None:
         return None
     contact = None if value.contact is None else endpoint(value.contact)
     return pb.HoldNotice(serial=value.serial, seconds=value.seconds, rival=value.rival, contact=contact)
 
 
-def read_hold(message: pb.Probe | pb.ProbeAck | pb.JoinReply) -> HoldNotice | None:
+def read_embargo(message: pb.Probe | pb.ProbeAck | pb.JoinReply) -> EmbargoNotice | None:
     if not message.HasField("hold"):
         return None
     raw = message.hold
     contact = read_endpoint(raw.contact) if raw.HasField("contact") else None
-    return HoldNotice(
+    return EmbargoNotice(
         read_version(raw.serial), read_duration(raw.seconds), read_cluster_id(raw.rival), contact
     )
 

@@ -19,13 +19,13 @@ from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.known_peers import KnownPeers
 from rapid.protocol.lease.own_lease import OwnLease
-from rapid.protocol.messages import HoldNotice, Probe
+from rapid.protocol.messages import EmbargoNotice, Probe
 from rapid.protocol.options import NodeOptions
 from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import HealthCheckRequest, NetworkQuality
 from rapid.protocol.own_writes import OwnWrites
 from rapid.protocol.recovery.absence import Absence
-from rapid.protocol.recovery.hold import Hold
+from rapid.protocol.recovery.embargo import Embargo
 from rapid.protocol.recovery.lineage import Lineage
 from rapid.protocol.recovery.ranking import ClusterSummary
 from rapid.settings import Settings
@@ -35,7 +35,7 @@ ANY_NODE = NodeId(bytes(NodeId.SIZE))
 MARK_PREFIX = "rapid."
 """Metadata keys with this prefix are the library's, and describe one process only."""
 
-Position = tuple[ClusterId | None, int, int, int, int, bool, bool, str, HoldNotice | None]
+Position = tuple[ClusterId | None, int, int, int, int, bool, bool, str, EmbargoNotice | None]
 
 
 class Context:
@@ -83,7 +83,7 @@ class Context:
         self.lag: TimerLag = TimerLag(settings.probe_timeout)
         self.links: LinkQuality = LinkQuality(settings.probe_interval)
         self.lineage: Lineage = Lineage()
-        self.hold: Hold = Hold(settings, self.outbox)
+        self.embargo: Embargo = Embargo(settings, self.outbox)
         self.lease: OwnLease = OwnLease(me, settings.lease, rng)
         self.writes: OwnWrites = OwnWrites()
         self.absence: Absence = Absence(self)
@@ -195,8 +195,8 @@ class Context:
         # a voter with a seat takes part in its cluster, but cannot admit anybody
         lost = self.quorum_lost or (bool(mine.seats) and self.me not in mine)
         # a member without a quorum may be the faulty one, and must not stop the others' work
-        notice = None if lost else self.hold.notice(self.now)
-        size, recent = mine.size or 1, self.hold.recent
+        notice = None if lost else self.embargo.notice(self.now)
+        size, recent = mine.size or 1, self.embargo.recent
         return mine.cluster_id, mine.version, gossip.digest, size, self.failing, lost, recent, "", notice
 
     def summary(self) -> ClusterSummary:

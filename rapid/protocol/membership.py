@@ -13,10 +13,10 @@ from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import (
+    LEVEL_0_1,
+    LEVEL_0_2,
     LEVEL_0_3,
     PACKED_OFFERS,
-    RECOVERY_LEVEL,
-    VOTERS_LEVEL,
     ClusterId,
     Endpoint,
     Member,
@@ -387,10 +387,10 @@ class Membership:
             self._context.stats["late_update_requests"] += 1  # it asks again in each epoch
         elif wanted.endpoint != request.sender or not mine.includes(wanted):
             self._context.outbox.reject("update_of_other_process", request.sender)
-        elif mine.level < (LEVEL_0_3 if PACKED_OFFERS in wanted.metadata else VOTERS_LEVEL):
+        elif mine.level < (LEVEL_0_3 if PACKED_OFFERS in wanted.metadata else LEVEL_0_1):
             self._context.stats["late_update_requests"] += 1  # a member of an older version has joined
         elif (rings := self.rings_of_wish(wanted.endpoint)) and (
-            wanted != mine.member(wanted.endpoint) or mine.level >= RECOVERY_LEVEL
+            wanted != mine.member(wanted.endpoint) or mine.level >= LEVEL_0_2
         ):
             self.epoch.alert(wanted, Status.UPDATED, rings, now)
 

@@ -45,7 +45,7 @@ class JoinStatus(IntEnum):
     as a relay; without one it sends another reply later."""
 
 
-class HoldNotice(NamedTuple):
+class EmbargoNotice(NamedTuple):
     """The sender's cluster grants no lease for ``seconds``. A notice with a higher ``serial`` is newer.
 
     ``rival`` is the cluster that outranks it, and ``contact`` one of that cluster's members. Both are None
@@ -79,7 +79,7 @@ class Probe:
     quorum_lost: bool = False
     recent: bool = False
     cluster_name: str = ""
-    hold: HoldNotice | None = None
+    embargo: EmbargoNotice | None = None
 
 
 @dataclass(slots=True)
@@ -98,7 +98,7 @@ class ProbeAck:
     quorum_lost: bool = False
     recent: bool = False
     cluster_name: str = ""
-    hold: HoldNotice | None = None
+    embargo: EmbargoNotice | None = None
 
 
 @dataclass(slots=True)
@@ -130,7 +130,7 @@ class JoinReply:
     joiner (``UNREACHABLE``), or members of the cluster that has evicted the sender (``NOT_A_MEMBER``).
     With ``NOT_A_MEMBER`` or ``GRANTED``, ``cluster_id`` is the sender's cluster, which can never agree again.
     ``node_id`` is the sender's. ``attempt`` is that of the request, or 0. ``old_observers`` are
-    the observers of the earlier process at the address (``ADDRESS_IN_USE``). ``recent`` and ``hold`` are
+    the observers of the earlier process at the address (``ADDRESS_IN_USE``). ``recent`` and ``embargo`` are
     as in a :class:`Probe`. ``remembers``: the sender is a voter whose state file names a cluster, so the
     joiner must not found another one. ``crowd`` is the number of joiners at the sender, if they are many.
     """
@@ -146,7 +146,7 @@ class JoinReply:
     old_observers: tuple[Endpoint, ...] = ()
     recent: bool = False
     cluster_name: str = ""
-    hold: HoldNotice | None = None
+    embargo: EmbargoNotice | None = None
     remembers: bool = False
     crowd: int = 0
 

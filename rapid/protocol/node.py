@@ -13,8 +13,8 @@ from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import (
+    LEVEL_0_1,
     LEVEL_0_3,
-    VOTERS_LEVEL,
     ClusterId,
     Endpoint,
     Member,
@@ -215,7 +215,7 @@ class Node:
     def update_refusal(self, votes: bool | None = None) -> str | None:
         """Return the reason why :meth:`update` is not possible now, or None."""
         mine = self._context.configuration
-        if mine is not None and mine.level < VOTERS_LEVEL:
+        if mine is not None and mine.level < LEVEL_0_1:
             return (
                 f"some members speak level {mine.level} of the protocol, which has no updates; install a "
                 "newer version there first"

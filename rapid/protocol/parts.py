@@ -78,8 +78,8 @@ class Parts:
             due = joiners
         if (search := self.search.due) < due:
             due = search
-        if (hold := self.context.hold.due) < due:
-            due = hold
+        if (embargo := self.context.embargo.due) < due:
+            due = embargo
         if (absence := self.context.absence.due) < due:
             due = absence
         return due

@@ -36,7 +36,7 @@ class Persistence:
             context.lineage.ids,
             arguments=context.arguments,
             preferred=context.preferred,
-            recent=context.hold.recent,
+            recent=context.embargo.recent,
         )
         if state.move is not None and (arrival := state.move.arrival) is not None:
             # it has asked for its removal here, so another process must not continue as this member

@@ -9,7 +9,7 @@ from dataclasses import replace
 from rapid.consensus.statements import FAST, NO_RANK
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import RECOVERY_LEVEL, ClusterId, Endpoint, Member
+from rapid.overlay.member import LEVEL_0_2, ClusterId, Endpoint, Member
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.join.join_attempt import JoinAttempt
@@ -71,7 +71,7 @@ def found(
     if predecessor is None:
         if isinstance(parts.state, Membership):
             parts.rivals.report(context.me, ClusterSummary(cluster_id, 1), now, merging=True)
-        context.hold.reset(now, recent=True)
+        context.embargo.reset(now, recent=True)
         parts.rivals.joined(cluster_id, now)
         enter(parts, Configuration.of(cluster_id, 1, everyone, k), (), now)
         return
@@ -109,13 +109,13 @@ def follow_successor(parts: Parts, notice: NewClusterForced, now: float) -> None
         return
     parts.succession.replaced_version = notice.version
     parts.search.add_stragglers(context.configuration.endpoints, now)
-    context.hold.reset(now)
+    context.embargo.reset(now)
     enter(parts, theirs, (*notice.predecessors, notice.cluster_id), now)
 
 
 def on_admitted(parts: Parts, attempt: JoinAttempt, snapshot: Snapshot, now: float) -> None:
-    """Enter the cluster that has admitted this process, and share its hold."""
-    parts.context.hold.reset(now, recent=attempt.recent, notice=attempt.hold(now))
+    """Enter the cluster that has admitted this process, and share its embargo."""
+    parts.context.embargo.reset(now, recent=attempt.recent, notice=attempt.embargo(now))
     parts.member_since = now
     parts.rivals.joined(snapshot.configuration.cluster_id, now)
     enter(parts, snapshot.configuration, snapshot.predecessors, now, attempt)
@@ -135,10 +135,10 @@ def restore(parts: Parts, stored: DurableState, now: float) -> None:
         context.lineage.enter(mine.cluster_id, stored.predecessors)
         start_rejoin(parts, (), now)
     else:
-        if mine.level >= RECOVERY_LEVEL or context.wanted != context.member:
+        if mine.level >= LEVEL_0_2 or context.wanted != context.member:
             context.restored_in = mine
         if stored.recent:
-            context.hold.reset(now, recent=True)
+            context.embargo.reset(now, recent=True)
             parts.rivals.joined(mine.cluster_id, now)
         parts.monitor.await_restarts(now)
         enter(parts, mine, stored.predecessors, now, stored=stored)
@@ -454,7 +454,7 @@ def stop(parts: Parts, now: float) -> None:
     state, context = parts.state, parts.context
     context.gossip = context.detector = None
     context.lease.end()
-    context.hold.reset(now)
+    context.embargo.reset(now)
     context.absence.reset()
     if isinstance(state, Membership | Rejoining) and state.forcing is not None:
         state.forcing.reject(f"{context.me} left its cluster, or was evicted, before the others had answered")

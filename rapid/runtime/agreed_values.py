@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from rapid.errors import StateError
 from rapid.overlay.agreed_values import DELETION, Value
-from rapid.overlay.member import LEVEL_0_3, VALUES_LEVEL, Endpoint, level_of
+from rapid.overlay.member import LEVEL_0_2, LEVEL_0_3, Endpoint, level_of
 from rapid.runtime.environment import environment
 from rapid.runtime.view_waits import wait_for_later_view
 from rapid.views.view import View
@@ -36,11 +36,11 @@ def read_value(view: View, name: str) -> Value | None:
 
 def values_refusal(view: View) -> str | None:
     """Return why no value can be written in this view, or None when one can."""
-    older = [member.endpoint for member in view.members if member.node_id.level < VALUES_LEVEL]
+    older = [member.endpoint for member in view.members if member.node_id.level < LEVEL_0_2]
     if view.follows_offers or not older:  # members that were upgraded in place keep their node ids
         return None
     others = f" and {len(older) - 1} more" if len(older) > 1 else ""
-    return f"all members must speak protocol level {VALUES_LEVEL}: upgrade {older[0]}{others}"
+    return f"all members must speak protocol level {LEVEL_0_2}: upgrade {older[0]}{others}"
 
 
 async def compare_and_set(

@@ -7,8 +7,8 @@ from itertools import chain
 
 from rapid.overlay.configuration import Configuration, concatenate
 from rapid.overlay.cut import Removal
-from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS, Endpoint, Member, Metadata
-from rapid.protocol.lease.offers import OFFERS, OFFERS_LEVEL, Offer, has_offers, read_offers
+from rapid.overlay.member import LEVEL_0_2, LEVEL_KEY, PACKED_OFFERS, Endpoint, Member, Metadata
+from rapid.protocol.lease.offers import OFFERS, Offer, has_offers, read_offers
 from rapid.protocol.outputs import (
     Event,
     Evicted,
@@ -112,6 +112,6 @@ def view_of(configuration: Configuration) -> View:
         str(configuration.digest),
         concatenate(configuration.summarise(_unmark_all)),
         offers=offers,
-        follows_offers=configuration.level >= OFFERS_LEVEL,
+        follows_offers=configuration.level >= LEVEL_0_2,
         _values=configuration.values,
     )

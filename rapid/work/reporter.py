@@ -9,7 +9,7 @@ from logging import ERROR, WARNING
 from typing import TYPE_CHECKING, Any
 
 from rapid.log import log
-from rapid.protocol.recovery.hold import hold_time
+from rapid.protocol.recovery.embargo import embargo_time
 from rapid.work.assignment import find_offers
 
 if TYPE_CHECKING:
@@ -273,7 +273,7 @@ class Reporter:
     def _check(self) -> None:
         """Warn once of each problem that lasts."""
         block = self._block
-        patience = LEASE_PATIENCE + hold_time(block.client.settings) / CHECK_INTERVAL
+        patience = LEASE_PATIENCE + embargo_time(block.client.settings) / CHECK_INTERVAL
         if self._lasts("lease", bool(block.owned) and not block.has_lease and not block.paused, patience):
             reason = (
                 "no majority answers, another cluster outranks this one, or members of an older release have "

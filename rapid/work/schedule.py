@@ -16,7 +16,7 @@ from rapid.arguments import require_bool, require_callable, require_number
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError
 from rapid.log import log
-from rapid.protocol.recovery.hold import hold_time
+from rapid.protocol.recovery.embargo import embargo_time
 from rapid.runtime.agreed_values import compare_and_set, read_value, values_refusal
 from rapid.runtime.clock import clock, wall_clock_ns
 from rapid.runtime.environment import environment
@@ -251,7 +251,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         calls, find_peers = self._cluster.lease_client.member.calls, self._singleton.find_peers
         now = await self._member.clock.read(calls, find_peers, settings.probe_timeout)
         before, self._stepped_at = self._stepped_at, clock()
-        if self._stepped_at - before > LONGEST_SLEEP + hold_time(settings):
+        if self._stepped_at - before > LONGEST_SLEEP + embargo_time(settings):
             self._owned_since = self._stepped_at
         return now
 

@@ -21,8 +21,8 @@ from rapid.protocol.messages import (
     ConfigurationRequest,
     Cuts,
     Decided,
+    EmbargoNotice,
     GossipBatch,
-    HoldNotice,
     Joiners,
     JoinerUnreachable,
     JoinReply,
@@ -103,8 +103,8 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
     values = several(
         st.builds(Value, st.sampled_from("ab") | _texts, domain.revisions, st.binary(max_size=20), _words)
     )
-    holds = st.none() | whole(
-        HoldNotice, domain.revisions, seconds, st.none() | cluster_ids, st.none() | domain.endpoints
+    embargoes = st.none() | whole(
+        EmbargoNotice, domain.revisions, seconds, st.none() | cluster_ids, st.none() | domain.endpoints
     )
     cuts = whole(
         Cut.of,
@@ -149,8 +149,10 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
     standings = st.sampled_from(JoinStatus)
     names = domain.names
     return {
-        Probe: whole(Probe, me, node_ids, domain.sequences, *position, cluster_name=names, hold=holds),
-        ProbeAck: whole(ProbeAck, me, node_ids, domain.sequences, *position, cluster_name=names, hold=holds),
+        Probe: whole(Probe, me, node_ids, domain.sequences, *position, cluster_name=names, embargo=embargoes),
+        ProbeAck: whole(
+            ProbeAck, me, node_ids, domain.sequences, *position, cluster_name=names, embargo=embargoes
+        ),
         JoinRequest: whole(
             JoinRequest,
             me,
@@ -174,7 +176,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             observers,
             recent=st.booleans(),
             cluster_name=names,
-            hold=holds,
+            embargo=embargoes,
             remembers=st.booleans(),
             crowd=numbers,
         ),

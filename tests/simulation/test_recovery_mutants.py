@@ -9,7 +9,7 @@ from rapid.protocol.context import Context
 from rapid.protocol.lease.leasing import Leasing
 from rapid.protocol.lease.own_lease import OwnLease
 from rapid.protocol.persistence import Persistence
-from rapid.protocol.recovery import hold, search
+from rapid.protocol.recovery import embargo, search
 from rapid.protocol.recovery.absence import Absence
 from rapid.protocol.recovery.rivals import Rivals
 from rapid.protocol.states import Rejoining
@@ -23,15 +23,15 @@ BUDGET = 60
 
 
 def a_new_cluster_does_not_wait(plant):
-    real = hold.Hold.reset
-    plant.setattr(hold.Hold, "reset", lambda self, now, **_: real(self, now))
+    real = embargo.Embargo.reset
+    plant.setattr(embargo.Embargo, "reset", lambda self, now, **_: real(self, now))
 
 
 def an_outranked_cluster_goes_on(plant):
-    plant.setattr(Rivals, "_hold", lambda *_: None)
+    plant.setattr(Rivals, "_restart_embargo", lambda *_: None)
 
 
-def a_hold_is_not_passed_on(plant):
+def an_embargo_is_not_passed_on(plant):
     plant.setattr(Rivals, "on_notice", lambda *_: None)
 
 
@@ -85,7 +85,7 @@ def a_silent_founder_leaves_no_gap(plant):
 
 
 def being_outranked_leaves_no_gap(plant):
-    plant.setattr(hold.Hold, "is_outranked", False)
+    plant.setattr(embargo.Embargo, "is_outranked", False)
 
 
 def a_lost_quorum_is_no_absence(plant):
@@ -180,7 +180,7 @@ def test_a_random_world_finds_the_planted_bug(mutant, kind, found, first):
             absences.test_a_new_cluster_does_not_settle_beside_one_that_waits_for_a_hung_voter,
             (),
         ),
-        (a_hold_is_not_passed_on, cases.test_a_cluster_stops_when_one_member_hears_of_a_higher_one, ()),
+        (an_embargo_is_not_passed_on, cases.test_a_cluster_stops_when_one_member_hears_of_a_higher_one, ()),
         (
             only_voters_are_keepers,
             cases.test_a_worker_that_is_cut_off_from_the_voters_alone_leaves_no_item_idle,

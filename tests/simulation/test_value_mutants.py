@@ -69,8 +69,8 @@ def test_a_random_world_finds_the_planted_bug(mutant, kind, invariant):
 
 
 def test_a_cluster_with_values_that_admits_an_older_version_is_found(monkeypatch):
-    monkeypatch.setattr(configuration, "VALUES_LEVEL", 2)
-    monkeypatch.setattr(cut_detector, "VALUES_LEVEL", 2)
+    monkeypatch.setattr(configuration, "LEVEL_0_2", 2)
+    monkeypatch.setattr(cut_detector, "LEVEL_0_2", 2)
     with pytest.raises(InvariantViolation, match="does not know them"):
         rules.test_an_older_version_never_shares_a_view_with_values(3.0)
 

@@ -8,7 +8,7 @@ from functools import partial
 from math import inf
 
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import SPONSOR_LEVEL, ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import LEVEL_0_2, ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission import replies
 from rapid.protocol.admission.cohort import Ward
 from rapid.protocol.admission.crowd import Crowd
@@ -57,7 +57,7 @@ class BulkJoin:
     def size(self) -> int:
         """The size of the crowd for which this process delegates; 0 while joiners take the paper's way."""
         epoch = self._epoch
-        if epoch is not None and (epoch.quorum_lost or epoch.configuration.level < SPONSOR_LEVEL):
+        if epoch is not None and (epoch.quorum_lost or epoch.configuration.level < LEVEL_0_2):
             return 0
         return self.crowd.size
 
@@ -72,7 +72,7 @@ class BulkJoin:
     def keep_waiting(self, request: JoinRequest, token: Hashable | None, attempt: JoinAttempt) -> bool:
         """Answer for a seed that is still joining. Return False to turn the joiner away instead."""
         context, cluster_id = self._context, attempt.cluster_id
-        if request.node_id.level < SPONSOR_LEVEL or replies.mismatch(request, context.settings, cluster_id):
+        if request.node_id.level < LEVEL_0_2 or replies.mismatch(request, context.settings, cluster_id):
             return False
         self.asked(request, token, context.now)  # also another seed, so that it learns of the cluster at once
         waits = bool(self.size) and attempt.serves(request)
@@ -221,9 +221,9 @@ class BulkJoin:
     def _may_admit(self, joiner: Member) -> bool:
         """Return whether a joiner can do without observers. An address in use or a seat needs them."""
         mine = None if self._epoch is None else self._epoch.configuration
-        if joiner.node_id.level < SPONSOR_LEVEL or joiner.endpoint == self._context.me:
+        if joiner.node_id.level < LEVEL_0_2 or joiner.endpoint == self._context.me:
             return False
-        return mine is None or (mine.level >= SPONSOR_LEVEL and mine.participant(joiner.endpoint) is None)
+        return mine is None or (mine.level >= LEVEL_0_2 and mine.participant(joiner.endpoint) is None)
 
     def _expect(self, joiner: Endpoint, now: float) -> None:
         self._intake.expect(joiner, now)

@@ -8,13 +8,14 @@ from rapid.consensus.instance import Instance
 from rapid.consensus.quorum import tolerance
 from rapid.consensus.statements import FAST, NO_RANK, ROUND_LIMIT, Promise, Rank, Vote
 from rapid.detection.cut_detector import CutDetector
+from rapid.detection.timer_lag import PAUSE_PER_LAG
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
-from rapid.protocol.epoch.gossip import PATIENCE, Gossip
+from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, Gossip
 from rapid.protocol.messages import GossipBatch
 
 RANKS = 64
@@ -30,9 +31,6 @@ DOUBLINGS = 4
 """The maximum number of times that the delay before this member's next round doubles."""
 STAGGERED_COORDINATORS = 8
 """The number of coordinators with a slot of their own. The others start at random times after them."""
-LAG_FACTOR = 8
-"""Each earlier coordinator's slot grows by this multiple of the timer lag, since its messages are delayed
-too."""
 
 
 class Agreement:
@@ -157,7 +155,7 @@ class Agreement:
             silent |= 0 if index is None else 1 << index
         lost = instance.fast_round_lost(silent) or self._removed_voters > tolerance(instance.n)
         if lost and instance.highest_round == FAST.round:
-            stagger = self._settings.coordinator_stagger + LAG_FACTOR * self._lag.at(now)
+            stagger = self._settings.coordinator_stagger + PAUSE_PER_LAG * self._lag.at(now)
             self.due = min(self.due, now + self._coordinator_position() * stagger)
 
     # -- helpers
@@ -217,8 +215,8 @@ class Agreement:
         if self._rounds == 0 and self._is_routine_write():
             timeout = stagger = 2 * settings.gossip_interval
         if self._gossip.divert is not None:  # missing votes are flooded first
-            timeout += PATIENCE * settings.fast_round_timeout + self._gossip.lag_delay(now)
-        wait = later * stagger + int(later) * LAG_FACTOR * self._lag.at(now)
+            timeout += DIVERSION_TIMEOUT * settings.fast_round_timeout + self._gossip.lag_delay(now)
+        wait = later * stagger + int(later) * PAUSE_PER_LAG * self._lag.at(now)
         return growth * (timeout + wait)
 
     def _is_routine_write(self) -> bool:

@@ -9,7 +9,7 @@ from rapid.settings import Settings
 
 
 class AlertBatch:
-    """Holds alerts until none was added for ``batch_idle_window``, and for ``batch_max_delay`` at most.
+    """Collects alerts until none was added for ``batch_idle_window``, and for ``batch_max_delay`` at most.
 
     A single join, update or departure waits only for ``join_idle_window``, unless the view has just changed,
     so that a series of changes can share a view. ``began`` is the time of that change.

@@ -13,7 +13,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
-from rapid.protocol.epoch.gossip import GATHERING, PATIENCE, Gossip, GossipEntry
+from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, GossipEntry
 
 PROPOSAL_FANOUT = 3
 """The number of subjects to which a member passes a proposal. It only has to reach a fast quorum."""
@@ -43,7 +43,7 @@ class Convergecast:
         """The entries for the root."""
         self._subjects: set[Endpoint] = set()
         """The subjects of all alerts so far."""
-        self._held_since = inf
+        self._delayed_since = inf
         self._parent: Endpoint | None = None
         self._route: tuple[Endpoint, list[Endpoint]] | None = None
         """The root and the candidates for which ``_parent`` was chosen."""
@@ -69,7 +69,7 @@ class Convergecast:
         """Whether this member sees only a part of the alerts, and so leaves the proposal to the root."""
         return self.is_active and find_root(self._configuration, self._detector.reported) != self._context.me
 
-    def hold_proposal(self, now: float) -> float:
+    def delay_proposal(self, now: float) -> float:
         """Return until when to wait for further alerts, after new ones have arrived; infinite for no wait.
 
         All members follow the first proposal, so the root batches the alerts of the cluster as each member
@@ -79,8 +79,8 @@ class Convergecast:
         reported, settings = self._detector.reported, self._context.settings
         if not self.is_active or (len(self._subjects) == 1 and not reported):
             return inf
-        self._held_since = min(self._held_since, now)
-        until = self._held_since + settings.batch_max_delay
+        self._delayed_since = min(self._delayed_since, now)
+        until = self._delayed_since + settings.batch_max_delay
         if find_root(self._configuration, reported) == self._context.me:
             until = min(until, now + settings.batch_idle_window)
         return until if until > now else inf
@@ -139,7 +139,9 @@ class Convergecast:
         return isinstance(entry, Vote) or entry.subject.endpoint not in (self._proposed or ())
 
     def _deadline(self, now: float) -> float:
-        return now + PATIENCE * self._context.settings.fast_round_timeout + self._gossip.lag_delay(now)
+        return (
+            now + DIVERSION_TIMEOUT * self._context.settings.fast_round_timeout + self._gossip.lag_delay(now)
+        )
 
     def _pass_on(self, cut: Cut, source: Endpoint | None, healthy: list[Endpoint]) -> None:
         """Send a proposal with its alerts. Other alerts stay behind, because they could block its voters."""

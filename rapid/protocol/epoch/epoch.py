@@ -16,7 +16,7 @@ from rapid.overlay import memory_size
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import CONVERGECAST_LEVEL, LEVEL_0_3, Endpoint, Member, NodeId
+from rapid.overlay.member import LEVEL_0_2, LEVEL_0_3, Endpoint, Member, NodeId
 from rapid.overlay.steps import AT_ONCE, PAUSE
 from rapid.protocol.context import Context
 from rapid.protocol.epoch import audience
@@ -97,7 +97,7 @@ class Epoch:
         max_failures = configuration.voter_count - classic_quorum(configuration.voter_count)
         self.detector: CutDetector = CutDetector(configuration, settings.h, settings.l, max_failures)
         self._convergecast: Convergecast | None = None
-        if configuration.all_vote and not self._small and configuration.level >= CONVERGECAST_LEVEL:
+        if configuration.all_vote and not self._small and configuration.level >= LEVEL_0_2:
             self._convergecast = Convergecast(context, configuration, self.detector, self.gossip)
         self.agreement: Agreement = Agreement(
             context, configuration, self.detector, self.gossip, max_failures
@@ -319,7 +319,7 @@ class Epoch:
             if batch.proposals or self.agreement.proposals:
                 self._propose_at = inf
             elif self.gossip.count != count:
-                self._propose_at = self._convergecast.hold_proposal(now)
+                self._propose_at = self._convergecast.delay_proposal(now)
         for write in batch.writes:
             self._add_write(write, source, now)
         if self.agreement.receive(batch, now):

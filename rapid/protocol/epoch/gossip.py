@@ -12,7 +12,7 @@ from rapid.consensus.instance import Statement
 from rapid.consensus.statements import Accept, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.subject_reports import DOWN, UPDATED, WITHDRAWN, process_of
-from rapid.detection.timer_lag import TimerLag
+from rapid.detection.timer_lag import PAUSE_PER_LAG, TimerLag
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import ClusterId, Endpoint, NodeId
@@ -31,12 +31,9 @@ FAILURE_BATCH_DELAY = 2
 """A failure report waits this many intervals for others, because several observers report each failure."""
 FAILURE_MIN_GAP = 4
 """The shortest pause between two batches with failure reports, in intervals."""
-LAG_FACTOR = 8
-"""The pause before a batch of alerts as a multiple of the timer lag. It spares a busy machine. Other entries
-wait half as long, because members wait for each other's votes."""
 MAX_LAG_DELAY = 2.0
 """The longest wait because of lag, in seconds."""
-PATIENCE = 2
+DIVERSION_TIMEOUT = 2
 """How long entries may be diverted before and after a proposal, as a multiple of ``fast_round_timeout``."""
 COMPACTION = 64
 """The number of forgotten ranks and superseded alerts that triggers a compaction of the log."""
@@ -149,7 +146,7 @@ class Gossip:
 
     def lag_delay(self, now: float) -> float:
         """Return how long a busy member delays its alerts, in seconds."""
-        return min(LAG_FACTOR * self._lag.at(now), MAX_LAG_DELAY)
+        return min(PAUSE_PER_LAG * self._lag.at(now), MAX_LAG_DELAY)
 
     def avoid(self, neighbour: Endpoint) -> None:
         """Replace a neighbour that does not answer by the next one, which receives the whole log."""
@@ -250,7 +247,7 @@ class Gossip:
 
     def _pause_before(self, entry: GossipEntry, now: float) -> float:
         """Return the least time between the last batch and one with this entry, in seconds."""
-        if not isinstance(entry, Alert):
+        if not isinstance(entry, Alert):  # half as long, because members wait for each other's votes
             return max(self._interval, self.lag_delay(now) / 2)
         return max(self._interval * (FAILURE_MIN_GAP if entry.status is DOWN else 1), self.lag_delay(now))
 

@@ -9,6 +9,7 @@ from random import Random
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.detection.backoff import backoff
+from rapid.detection.timer_lag import TIMEOUT_PER_LAG
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 from rapid.protocol.epoch.audience import ATTEMPTS_PER_TIMEOUT, longest_pause
@@ -17,8 +18,6 @@ from rapid.settings import Settings
 SAMPLE = 16
 """The number of voters in one sample. 13 answers of 16 indicate a majority; fewer voters are counted
 exactly."""
-LAG_FACTOR = 20
-"""The pause between two draws as a multiple of the timer lag, since a full state is expensive to read."""
 
 
 class RandomSync:
@@ -89,6 +88,8 @@ class RandomSync:
             return None
         if len(also_drawn := left_out | self._find_indices(self._drawn)) < self._voters:
             left_out = also_drawn
+        # Draw the n-th of the remaining voters without listing thousands of them: each voter that is left
+        # out at or before the index moves it one further.
         index = self._rng.randrange(self._voters - len(left_out))
         for skipped in sorted(left_out):
             index += skipped <= index
@@ -98,7 +99,8 @@ class RandomSync:
             self._interval, self._repeats, self._longest_without_quorum if lost else self._longest
         )
         self._repeats = self._repeats + 1 if lost or not self._votes else 0
-        self.due = now + max(pause, min(LAG_FACTOR * lag, self._longest))
+        # a full state is expensive to read, so the last one gets the time of two answers
+        self.due = now + max(pause, min(2 * TIMEOUT_PER_LAG * lag, self._longest))
         return chosen
 
     def _find_indices(self, endpoints: Iterable[Endpoint]) -> set[int]:

@@ -18,7 +18,7 @@ from rapid.protocol.messages import (
     PROTOCOL_VERSION,
     Admitted,
     ConfigurationRequest,
-    HoldNotice,
+    EmbargoNotice,
     JoinReply,
     JoinRequest,
     JoinStatus,
@@ -84,8 +84,8 @@ class JoinAttempt:
         self._keeps_node_id = context.options.durable
         self._is_first_join = context.configuration is None
         self.recent = False
-        self._hold: tuple[HoldNotice, float] | None = None
-        """The hold of the cluster whose observers were asked, and when it was received."""
+        self._embargo: tuple[EmbargoNotice, float] | None = None
+        """The embargo of the cluster whose observers were asked, and when it was received."""
         self._contacts = Contacts(member.endpoint, settings, trusted)
         self._began = now
         self._deadline = deadline
@@ -213,11 +213,11 @@ class JoinAttempt:
         """The version whose observers were asked last, or 0."""
         return self._asked_version[1] if self._asked_version is not None else 0
 
-    def hold(self, now: float) -> HoldNotice | None:
-        """Return the rest of the hold of the cluster whose observers were asked."""
-        if self._hold is None:
+    def embargo(self, now: float) -> EmbargoNotice | None:
+        """Return the rest of the embargo of the cluster whose observers were asked."""
+        if self._embargo is None:
             return None
-        notice, received_at = self._hold
+        notice, received_at = self._embargo
         return notice._replace(seconds=max(0.0, received_at + notice.seconds - now))
 
     def expects(self, sender: Endpoint) -> bool:
@@ -453,7 +453,7 @@ class JoinAttempt:
             self._pause = self._settings.join_backoff
         self._asked.clear()
         self.contact, self._waits_until = reply.sender, -inf
-        self.recent, self._hold = reply.recent, reply.hold and (reply.hold, now)
+        self.recent, self._embargo = reply.recent, reply.embargo and (reply.embargo, now)
         self._observers = dict.fromkeys((reply.sender, *reply.observers))
         self._refusal, self._last_problem = None, not_admitted(reply, self.member.endpoint)
         # if the relay failed, ask each observer directly, so that each can give its reason

@@ -16,8 +16,8 @@ from rapid.protocol.outputs import LeaseRenewed
 class Leasing:
     """Handles the messages about leases on the present version.
 
-    A member that ``departs`` is about to leave the cluster, and does not renew its lease. During a hold of
-    the cluster it neither asks for a lease nor grants one.
+    A member that ``departs`` is about to leave the cluster, and does not renew its lease. During an embargo
+    of the cluster it neither asks for a lease nor grants one.
     """
 
     def __init__(self, context: Context, epoch: Epoch) -> None:
@@ -37,7 +37,7 @@ class Leasing:
     def _may_lease(self, now: float) -> bool:
         context = self._context
         waits = self.departs or self.needs_new_view or context.absence.awaits_gap
-        return not waits and now >= context.hold.until
+        return not waits and now >= context.embargo.until
 
     @property
     def due(self) -> float:
@@ -47,8 +47,8 @@ class Leasing:
     def wake(self, now: float) -> None:
         own, keeper = self._context.lease, self._keeper
         if now >= own.due:
-            # wait a little longer, since the other members learned of the hold later
-            if now < (resumes := self._context.hold.until + RETRY_AFTER * own.duration):
+            # wait a little longer, since the other members learned of the embargo later
+            if now < (resumes := self._context.embargo.until + RETRY_AFTER * own.duration):
                 own.due = resumes
             elif self._may_lease(now):
                 self._send(*own.ask(now), now)
@@ -83,7 +83,7 @@ class Leasing:
             case LeaseQuery(number=number):
                 if not context.lease.released:
                     self._await_release[message.sender] = number
-                is_free = now >= context.hold.until and context.absence.may_grant(now)
+                is_free = now >= context.embargo.until and context.absence.may_grant(now)
                 granted = self._epoch.grants_leases and is_free
                 self._send(message.sender, self._grant(number, granted=granted, now=now), now)
             case LeaseGrant() if self._keeper is not None:

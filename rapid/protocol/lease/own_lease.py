@@ -11,7 +11,7 @@ from random import Random
 from rapid.detection.backoff import backoff
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import RECOVERY_LEVEL, ClusterId, Endpoint
+from rapid.overlay.member import LEVEL_0_2, ClusterId, Endpoint
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.durations import Durations
 from rapid.protocol.messages import Lease, LeaseRequest
@@ -147,7 +147,7 @@ class OwnLease:
         """
         voting = sorted((member for member in mine.members if member.votes), key=lambda voter: voter.node_id)
         first, *voters = (voter.endpoint for voter in (*voting, *mine.seats))
-        if mine.all_vote or mine.level < RECOVERY_LEVEL:
+        if mine.all_vote or mine.level < LEVEL_0_2:
             return [first, *voters]
         neighbours = [one for one in dict.fromkeys(mine.subjects(self._me)) if not mine.votes(one)]
         helped = [self._stand_in] if self._stand_in is not None and self._stand_in in mine else []

@@ -9,7 +9,7 @@ from rapid.overlay.agreed_values import GAPS, Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.messages import ProbeAck
-from rapid.protocol.recovery.hold import hold_time, tolerated_delay
+from rapid.protocol.recovery.embargo import embargo_time, tolerated_delay
 
 if TYPE_CHECKING:
     from rapid.protocol.context import Context
@@ -53,7 +53,7 @@ class Absence:
 
     def may_grant(self, now: float) -> bool:
         """Return whether this voter has dealt with its last absence."""
-        is_absent = self._began is not None or self._context.hold.is_outranked
+        is_absent = self._began is not None or self._context.embargo.is_outranked
         return not (is_absent or self.awaits_gap or self.due < inf) and now >= self._waits_until
 
     def on_late_input(self, due: float, now: float) -> None:
@@ -61,7 +61,7 @@ class Absence:
         context = self._context
         if context.gossip is not None and now - due > tolerated_delay(context.settings):
             context.stats["suspensions"] += 1
-            self._waits_until = now + hold_time(context.settings)
+            self._waits_until = now + embargo_time(context.settings)
             self._begin(due)
             self._end(now)
 
@@ -96,11 +96,11 @@ class Absence:
             self._conclude(is_gap=not (is_same and ack.cluster_id == mine.cluster_id))
 
     def wake(self, now: float) -> None:
-        """End the hold if it is over, and repeat the question to the founder."""
+        """End the embargo if it is over, and repeat the question to the founder."""
         context, mine = self._context, self._context.configuration
-        was_outranked = context.hold.is_outranked
-        context.hold.wake(now)
-        if was_outranked and not context.hold.is_outranked and mine is not None and mine.votes(context.me):
+        was_outranked = context.embargo.is_outranked
+        context.embargo.wake(now)
+        if was_outranked and not context.embargo.is_outranked and mine is not None and mine.votes(context.me):
             self.record_gap()
         if now < self.due:
             return
@@ -135,9 +135,9 @@ class Absence:
         self._began = None
         if mine is None or began is None or not mine.votes(context.me):
             return
-        hold, address = hold_time(context.settings), context.founder
-        self._watches_until = now + hold
-        if self._rival_heard_at >= began - hold:
+        embargo, address = embargo_time(context.settings), context.founder
+        self._watches_until = now + embargo
+        if self._rival_heard_at >= began - embargo:
             self._conclude(is_gap=True)
         elif address is not None and address != context.me and not context.remembers:
             # an answer from before a suspension may still wait in a buffer

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from rapid.detection.timer_lag import TIMEOUT_PER_LAG
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.context import Context
@@ -19,8 +20,6 @@ QUORUM_TIMEOUT = 2.0
 """After this many, a quorum of answers is enough to reject the request."""
 PROBE_INTERVAL = 0.25
 """The time between two probes of a silent process, in probe timeouts."""
-LAG_FACTOR = 10.0
-"""The roll call lasts longer by this process' timer lag times this."""
 REPEATS = 3
 """How often it is repeated in a newer configuration."""
 
@@ -77,7 +76,7 @@ class Forcing:
         context, roll = self._context, self.roll
         everyone = (*roll.configuration.members, *roll.configuration.seats)
         silent = [process for process in everyone if process.endpoint not in roll.present]
-        timeout, lag = context.settings.probe_timeout, LAG_FACTOR * context.lag.at(now)
+        timeout, lag = context.settings.probe_timeout, TIMEOUT_PER_LAG * context.lag.at(now)
         if self.peers is None and roll.has_quorum and not self.follow_up:
             ends = self._began + QUORUM_TIMEOUT * timeout
         else:

@@ -8,9 +8,9 @@ from math import inf
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.context import Context
-from rapid.protocol.messages import HoldNotice
+from rapid.protocol.messages import EmbargoNotice
 from rapid.protocol.outputs import OtherClusterFound
-from rapid.protocol.recovery.hold import hold_time
+from rapid.protocol.recovery.embargo import embargo_time
 from rapid.protocol.recovery.ranking import ClusterSummary, may_move, outranks
 from rapid.protocol.recovery.search import Search
 
@@ -34,7 +34,7 @@ class _Record:
 
 
 class Rivals:
-    """Holds this member's cluster while a *rival* outranks it, and decides when to move there.
+    """Embargoes this member's cluster while a *rival* outranks it, and decides when to move there.
 
     A rival is another cluster that is related to this one: by a seed, by its name, by force, or because
     ``merge`` is set. Any other cluster may belong to another service, and is only reported.
@@ -81,12 +81,12 @@ class Rivals:
             if may_have_worked and not record.reported:
                 self.unsettle(now)  # the two have grown apart by an absence, not by anybody's choice
             if self.ranks_higher(theirs):
-                self._hold(now, theirs.cluster_id, peer)
+                self._restart_embargo(now, theirs.cluster_id, peer)
                 moves = not theirs.quorum_lost and self._may_try(theirs.cluster_id, now)
-            elif context.hold.recent and not is_known:
-                self._hold(now)  # the two may have compared their ranks just as one began to work
+            elif context.embargo.recent and not is_known:
+                self._restart_embargo(now)  # the two may have compared their ranks just as one began to work
             elif may_have_worked and not theirs.quorum_lost:
-                self._hold(now)  # until its leases have ended
+                self._restart_embargo(now)  # until its leases have ended
             self._destination = peer if moves else None
         # restarted seeds are alone or recent, and mostly gone within moments
         lasts = now >= record.first_heard + context.settings.seed_probe_interval
@@ -95,9 +95,9 @@ class Rivals:
             self.report(peer, theirs, now, merging=False)
         return moves and now >= context.lease.until
 
-    def on_notice(self, notice: HoldNotice, now: float) -> None:
-        """Handle the hold of another member of this cluster, and look at the rival that it names."""
-        if not self._context.hold.adopt(notice, now):
+    def on_notice(self, notice: EmbargoNotice, now: float) -> None:
+        """Handle the embargo of another member of this cluster, and look at the rival that it names."""
+        if not self._context.embargo.adopt(notice, now):
             return
         self._spread(now)
         if notice.rival is not None and notice.contact is not None:
@@ -111,7 +111,7 @@ class Rivals:
 
     def destination(self, now: float) -> Endpoint | None:
         """Return a member of the rival to which this member is about to move, or None."""
-        return self._destination if now < self._context.hold.until else None
+        return self._destination if now < self._context.embargo.until else None
 
     def back_off(self, cluster_id: ClusterId, now: float) -> None:
         """Wait longer each time before another attempt to move to that cluster."""
@@ -141,19 +141,21 @@ class Rivals:
         return allowed and now >= self._record(cluster_id, now).retry_at
 
     def _watch(self, contact: Endpoint, record: _Record, now: float) -> None:
-        record.related_until = now + hold_time(self._context.settings)
+        record.related_until = now + embargo_time(self._context.settings)
         self._search.watch(contact, record.related_until, now)
 
-    def _hold(self, now: float, rival: ClusterId | None = None, contact: Endpoint | None = None) -> None:
-        self._context.hold.restart(now, rival, contact)
+    def _restart_embargo(
+        self, now: float, rival: ClusterId | None = None, contact: Endpoint | None = None
+    ) -> None:
+        self._context.embargo.restart(now, rival, contact)
         self._spread(now)
 
     def _spread(self, now: float) -> None:
-        """Flood the hold along the rings, twice a probe interval at most. Ordinary probes repair losses."""
+        """Flood the embargo along the rings, twice a probe interval at most. Other probes repair losses."""
         context, mine = self._context, self._context.configuration
-        assert mine is not None, "only a member holds"
-        if now < self._settles_at:  # a member does not settle in a cluster that is on hold
-            self._settles_at = max(self._settles_at, context.hold.until)
+        assert mine is not None, "only a member has an embargo"
+        if now < self._settles_at:  # a member does not settle in a cluster that is under an embargo
+            self._settles_at = max(self._settles_at, context.embargo.until)
         if now >= self._spread_at + context.settings.probe_interval / 2 and not context.quorum_lost:
             self._spread_at = now
             for subject in filter(None, map(mine.member, dict.fromkeys(mine.subjects(context.me)))):

@@ -24,7 +24,7 @@ class Search:
     """Looks the seeds up, and probes those outside the view. ``due`` is the next time to :meth:`wake`.
 
     While a seed is missing or exclusive work runs, a scout looks the seeds up within two probe intervals, on
-    which :func:`hold_time` relies. ``stragglers`` are members of a replaced cluster that may not know of it.
+    which :func:`embargo_time` relies. ``stragglers`` are members of a replaced cluster that may be unaware.
     """
 
     def __init__(self, context: Context) -> None:

@@ -98,8 +98,8 @@ def compare(parts: Parts, state: Membership, theirs: Probe | ProbeAck, token: To
         return False
     if theirs.size and parts.search.stragglers:
         parts.search.stragglers.pop(peer, None)
-    if theirs.hold is not None and mine.participant(peer) is not None:
-        parts.rivals.on_notice(theirs.hold, now)
+    if theirs.embargo is not None and mine.participant(peer) is not None:
+        parts.rivals.on_notice(theirs.embargo, now)
     if mine.version < theirs.version <= mine.version + acceptance.VERSIONS_AHEAD:
         state.catch_up(peer, now)
     return theirs.version == mine.version and bool(theirs.size)
@@ -254,7 +254,7 @@ def on_lease_message(
 
 def wake(parts: Parts, state: Membership, now: float) -> None:
     move = state.move
-    if move is not None and move.arrival is None and now >= parts.context.hold.until:
+    if move is not None and move.arrival is None and now >= parts.context.embargo.until:
         fail_move(parts, state, "it no longer outranks this cluster, or is gone", now)
     elif move is not None and now >= move.due and move.wake(state.configuration, now):
         complete_move(parts, state, now)

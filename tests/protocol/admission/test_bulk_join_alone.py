@@ -58,7 +58,7 @@ class Process:
             is_seed=is_seed,
             serves=lambda asked: serves and asked.k,
             recent=True,
-            hold=lambda now: ("hold", now),
+            embargo=lambda now: ("embargo", now),
         )
         self.bulk.follow(attempt, 1.0)
         return attempt
@@ -312,7 +312,7 @@ def test_a_joining_seed_keeps_a_crowd_waiting_and_names_its_cluster():
     assert not process.bulk.keep_waiting(request(90), "few", attempt)
     assert process.bulk.keep_waiting(replace(request(91), attempt=4), "many", attempt)
     reply = JoinReply(ME, JoinStatus.WAITING, CLUSTER, 7, (), "", context.node_id, 4, recent=True, crowd=MANY)
-    assert process.sent(JoinReply) == [Reply("many", replace(reply, hold=("hold", context.now)))]
+    assert process.sent(JoinReply) == [Reply("many", replace(reply, embargo=("embargo", context.now)))]
     assert not process.bulk.keep_waiting(request(92), "seed", process.follow(serves=False))
 
 

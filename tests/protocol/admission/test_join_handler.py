@@ -49,7 +49,7 @@ def test_a_seed_names_the_observers_of_a_joiner() -> None:
 
 def test_a_joiner_learns_whether_the_cluster_is_recent() -> None:
     observer = Observer()
-    observer.context.hold.recent = True
+    observer.context.embargo.recent = True
     observer.ask()
     assert observer.said() == [(TOKEN, observer.referral(attempt=7, recent=True))]
 

@@ -13,13 +13,14 @@ from rapid.consensus.quorum import classic_quorum
 from rapid.consensus.statements import FAST, NO_RANK, ROUND_LIMIT, Accept, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
+from rapid.detection.timer_lag import PAUSE_PER_LAG
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest, Removal
 from rapid.overlay.member import Member
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch import agreement as module
-from rapid.protocol.epoch.agreement import LAG_FACTOR, ROUNDS_AHEAD, STAGGERED_COORDINATORS, Agreement
+from rapid.protocol.epoch.agreement import ROUNDS_AHEAD, STAGGERED_COORDINATORS, Agreement
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.messages import GossipBatch
 from rapid.settings import Settings
@@ -427,7 +428,7 @@ def test_a_busy_voter_leaves_those_before_it_more_time() -> None:
     voter = Voter(place=2)
     voter.context.lag.called(-0.1, 0.0)
     voter.agreement.propose(JOIN, 0.0)
-    earliest = TIMEOUT + 2 * (STAGGER + LAG_FACTOR * 0.1)
+    earliest = TIMEOUT + 2 * (STAGGER + PAUSE_PER_LAG * 0.1)
     assert earliest <= voter.agreement.due <= earliest + STAGGER
     voter.hears(0.0, prepares=(Prepare(SECOND),))
     assert earliest <= voter.agreement.due <= earliest + STAGGER
@@ -496,7 +497,7 @@ def test_a_busy_voter_leaves_the_first_coordinator_more_time() -> None:
     voter.context.lag.called(4.9, 5.0)
     split = (Vote(FAST, JOIN.digest, bits(0, 2)), Vote(FAST, OTHER.digest, bits(3, 4)))
     voter.hears(5.0, proposals=(JOIN, OTHER), votes=split)
-    assert voter.agreement.due == pytest.approx(5.0 + STAGGER + LAG_FACTOR * 0.1)
+    assert voter.agreement.due == pytest.approx(5.0 + STAGGER + PAUSE_PER_LAG * 0.1)
 
 
 def test_only_the_first_classic_round_begins_early() -> None:

@@ -12,7 +12,7 @@ from rapid.protocol.join.outcome import GaveUp
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
     ConfigurationRequest,
-    HoldNotice,
+    EmbargoNotice,
     JoinReply,
     JoinRequest,
     JoinStatus,
@@ -84,9 +84,12 @@ def test_its_timeout_begins_anew_when_the_crowd_grows(crowd, extended):
 
 def test_it_passes_on_what_is_left_of_the_hold_of_its_cluster():
     joiner = follower()
-    assert (joiner.attempt.hold(0.0), joiner.attempt.recent) == (None, False)
-    joiner.is_referred(1.0, hold=HoldNotice(3, 5.0), recent=True)
-    assert [joiner.attempt.hold(now) for now in (2.5, 9.0)] == [HoldNotice(3, 3.5), HoldNotice(3, 0.0)]
+    assert (joiner.attempt.embargo(0.0), joiner.attempt.recent) == (None, False)
+    joiner.is_referred(1.0, embargo=EmbargoNotice(3, 5.0), recent=True)
+    assert [joiner.attempt.embargo(now) for now in (2.5, 9.0)] == [
+        EmbargoNotice(3, 3.5),
+        EmbargoNotice(3, 0.0),
+    ]
     assert joiner.attempt.recent
 
 

@@ -11,7 +11,7 @@ from rapid.protocol.lease.drift import DRIFT
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest, Message
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import LeaseRenewed
-from rapid.protocol.recovery.hold import hold_time
+from rapid.protocol.recovery.embargo import embargo_time
 from rapid.settings import Settings
 from tests.protocol.harness import Net, agree, at, view
 
@@ -21,7 +21,7 @@ T = Settings.lan().lease
 def form(net: Net, size: int) -> list[Node]:
     """Form a cluster, and wait until its first hold is over."""
     nodes = net.form(size)
-    net.run(hold_time(net.settings) + T / 4)
+    net.run(embargo_time(net.settings) + T / 4)
     return nodes
 
 

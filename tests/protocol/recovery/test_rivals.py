@@ -1,4 +1,4 @@
-"""What one member does when it hears of another cluster, or of a hold."""
+"""What one member does when it hears of another cluster, or of an embargo."""
 
 from dataclasses import replace
 
@@ -7,7 +7,7 @@ import pytest
 from rapid.overlay.member import ClusterId
 from rapid.protocol.context import ANY_NODE, Context
 from rapid.protocol.messages import (
-    HoldNotice,
+    EmbargoNotice,
     JoinReply,
     JoinRequest,
     JoinStatus,
@@ -20,7 +20,7 @@ from rapid.protocol.messages import (
     ProbeAck,
 )
 from rapid.protocol.outputs import LeaseRenewed, MergeFailed, OtherClusterFound, Outranked
-from rapid.protocol.recovery.hold import hold_time
+from rapid.protocol.recovery.embargo import embargo_time
 from rapid.protocol.recovery.lineage import Lineage
 from rapid.protocol.recovery.ranking import ClusterSummary
 from rapid.protocol.recovery.rivals import MAX_BACKOFF, REMEMBERED
@@ -28,7 +28,7 @@ from tests.protocol.harness import at, view
 from tests.protocol.process import LAN, founder
 from tests.protocol.situations import ELSEWHERE, FORMER, HERE, OTHER, answers, member, merging, run
 
-H = hold_time(LAN)
+H = embargo_time(LAN)
 SETTLED = 20.0
 PEER, STRANGER = at(1), at(9)
 
@@ -37,12 +37,12 @@ def ack(size, peer=STRANGER, cluster_id=ELSEWHERE, **fields):
     return ProbeAck(peer, OTHER, 0, cluster_id, 8, 0, size, **fields)
 
 
-def notice(hold, peer=PEER):
-    return Probe(peer, OTHER, 0, HERE, 7, 0, 3, hold=hold)
+def notice(embargo, peer=PEER):
+    return Probe(peer, OTHER, 0, HERE, 7, 0, 3, embargo=embargo)
 
 
-def hold_of(process):
-    return process.node._context.hold
+def embargo_of(process):
+    return process.node._context.embargo
 
 
 def sent_during(process, kind, message, now):
@@ -77,7 +77,7 @@ def test_a_lower_rival_is_watched_and_does_not_stop_the_work():
     process = member(1, merge=True)
     assert [to for to, _ in sent_during(process, Probe, ack(2), 1.0)] == [STRANGER]
     assert not sent_during(process, Probe, ack(2), 1.1)
-    assert hold_of(process).until < 0
+    assert embargo_of(process).until < 0
     run(process, 3.0)
     assert [to for to, _ in process.sent(Probe)].count(STRANGER) >= 4
 
@@ -86,17 +86,19 @@ def test_a_recent_cluster_waits_once_more_when_it_first_meets_a_lower_rival():
     process = founder(merge=True)
     process.hears(ack(1, quorum_lost=True), 3.0)
     process.hears(ack(1, quorum_lost=True), 4.0)
-    assert hold_of(process).until == 3.0 + H
+    assert embargo_of(process).until == 3.0 + H
     assert not process.events(Outranked)
 
 
-def test_the_hold_is_flooded_along_the_rings_twice_a_second_at_most():
+def test_the_embargo_is_flooded_along_the_rings_twice_a_second_at_most():
     process = member(1, 9)
     process.run_answered(SETTLED)  # a jump in time would be a suspension
     for now, floods in ((SETTLED, True), (SETTLED + 0.49, False), (SETTLED + 0.5, True)):
-        probes = {to: probe.hold for to, probe in sent_during(process, Probe, ack(5), now) if to != STRANGER}
+        probes = {
+            to: probe.embargo for to, probe in sent_during(process, Probe, ack(5), now) if to != STRANGER
+        }
         assert set(probes) == ({at(1), at(2)} if floods else set())
-        assert all(hold[2:] == (ELSEWHERE, STRANGER) for hold in probes.values())
+        assert all(embargo[2:] == (ELSEWHERE, STRANGER) for embargo in probes.values())
     assert process.node.joining_id is None, "it has settled"
     assert len(process.events(OtherClusterFound)) == 1
 
@@ -115,39 +117,39 @@ def test_a_member_without_a_quorum_holds_only_itself():
     process = member(1, 9)
     process.node._context.quorum_lost, process.node._context.now = True, SETTLED
     assert [to for to, _ in sent_during(process, Probe, ack(1), SETTLED)] == [STRANGER]
-    assert hold_of(process).until == SETTLED + H
+    assert embargo_of(process).until == SETTLED + H
 
 
 @pytest.mark.parametrize("now", [1.0, SETTLED])
 def test_a_notice_is_passed_on_once_and_a_member_that_may_move_probes_the_rival(now):
-    process, hold = member(), HoldNotice(5, H, ELSEWHERE, STRANGER)
+    process, embargo = member(), EmbargoNotice(5, H, ELSEWHERE, STRANGER)
     process.run_answered(now)
-    probed = {to for to, _ in sent_during(process, Probe, notice(hold), now)}
+    probed = {to for to, _ in sent_during(process, Probe, notice(embargo), now)}
     assert probed == {at(1), at(2), *[STRANGER] * (now < SETTLED)}
-    assert not sent_during(process, Probe, notice(hold), now + 1)
+    assert not sent_during(process, Probe, notice(embargo), now + 1)
     process.hears(ack(5), now + 1)
     assert (process.node.joining_id is not None) is (now < SETTLED)
 
 
 def test_a_notice_of_a_stranger_stops_nothing():
     process = member()
-    process.hears(notice(HoldNotice(5, H, ELSEWHERE, STRANGER), STRANGER))
-    assert hold_of(process).until < 0
+    process.hears(notice(EmbargoNotice(5, H, ELSEWHERE, STRANGER), STRANGER))
+    assert embargo_of(process).until < 0
 
 
-def test_a_member_does_not_settle_in_a_cluster_on_hold():
+def test_a_member_does_not_settle_in_a_cluster_under_an_embargo():
     process = member(1, 9)
-    process.hears(notice(HoldNotice(5, H)), SETTLED - 1)
+    process.hears(notice(EmbargoNotice(5, H)), SETTLED - 1)
     process.hears(ack(5), SETTLED + 1)
     assert process.node.joining_id is not None
 
 
-def test_during_a_hold_a_member_neither_asks_nor_grants_nor_accepts_a_lease():
+def test_during_an_embargo_a_member_neither_asks_nor_grants_nor_accepts_a_lease():
     process = member(1, 9, size=5)
     process.node.use_lease(True, 0.0)
     run(process, 0.5)
     keeper, request = process.sent(LeaseRequest)[0]
-    process.hears(notice(HoldNotice(5, 2.0)), 0.5)
+    process.hears(notice(EmbargoNotice(5, 2.0)), 0.5)
     process.hears(Lease(keeper, HERE, 7, request.number, 0.0, True, True), 0.5)
     assert not process.events(LeaseRenewed)
     asked = len(process.sent(LeaseRequest))
@@ -238,7 +240,7 @@ def test_after_its_admission_a_member_asks_its_cluster_to_agree_for_two_seconds(
     assert [to for to, _ in process.sent(Leaving)].count(at(1)) == (4 if size > 1 else 0)
     run(process, 3.0)
     assert view(process.node) is snapshot.configuration
-    assert hold_of(process).until < 0
+    assert embargo_of(process).until < 0
 
 
 @pytest.mark.parametrize("succeeds", [True, False])

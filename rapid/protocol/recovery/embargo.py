@@ -1,4 +1,4 @@
-"""A hold: the time during which a cluster grants no lease, because another one may be working."""
+"""An embargo: the time during which a cluster grants no lease, because another one may be working."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ from math import inf
 
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.protocol.lease.drift import at_least
-from rapid.protocol.messages import HoldNotice
+from rapid.protocol.messages import EmbargoNotice
 from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import Outranked
 from rapid.settings import Settings
 
 FOUNDING = 1
-"""The serial of the hold with which a cluster begins."""
+"""The serial of the embargo with which a cluster begins."""
 SERIALS_AHEAD = 1 << 32
 """How far the serial of a notice may be ahead: more than a cluster reaches in decades."""
 
 
-def hold_time(settings: Settings) -> float:
-    """Return the seconds of a hold (docs/ownership.md).
+def embargo_time(settings: Settings) -> float:
+    """Return the seconds of an embargo (docs/ownership.md).
 
     Members look their seeds up within two probe intervals. The lookup, a probe and its repetition then take
     three probe timeouts. And a cluster that has just learned of its lower rank works for one more lease.
@@ -31,15 +31,15 @@ def tolerated_delay(settings: Settings) -> float:
     return max(3 * settings.probe_timeout, settings.lease)
 
 
-class Hold:
-    """One member's knowledge of its cluster's hold, which probes and their answers spread.
+class Embargo:
+    """One member's knowledge of its cluster's embargo, which probes and their answers spread.
 
     ``until`` is its end, and ``due`` the next time to :meth:`wake`. The cluster is ``recent`` until its first
-    hold ends.
+    embargo ends.
     """
 
     def __init__(self, settings: Settings, outbox: Outbox) -> None:
-        self._duration = hold_time(settings)
+        self._duration = embargo_time(settings)
         self._outbox = outbox
         self._serial = 0
         self._rival: ClusterId | None = None
@@ -50,22 +50,22 @@ class Hold:
 
     @property
     def is_outranked(self) -> bool:
-        """Whether the hold is for a rival that ranks higher, and so may work meanwhile."""
+        """Whether the embargo is for a rival that ranks higher, and so may work meanwhile."""
         return self._rival is not None
 
-    def reset(self, now: float, *, recent: bool = False, notice: HoldNotice | None = None) -> None:
-        """Start over in another cluster, with its ``notice``. A recent one always has a hold."""
+    def reset(self, now: float, *, recent: bool = False, notice: EmbargoNotice | None = None) -> None:
+        """Start over in another cluster, with its ``notice``. A recent one always has an embargo."""
         self._end()
         self._serial, self.until, self.recent = 0, -inf, recent
         if notice is not None or recent:
-            self.adopt(notice or HoldNotice(FOUNDING, self._duration), now)
+            self.adopt(notice or EmbargoNotice(FOUNDING, self._duration), now)
 
     def restart(self, now: float, rival: ClusterId | None = None, contact: Endpoint | None = None) -> None:
-        """Hold for the whole time from now on."""
-        self.adopt(HoldNotice(max(self._serial, FOUNDING) + 1, self._duration, rival, contact), now)
+        """Begin the whole embargo anew."""
+        self.adopt(EmbargoNotice(max(self._serial, FOUNDING) + 1, self._duration, rival, contact), now)
 
-    def adopt(self, notice: HoldNotice, now: float) -> bool:
-        """Adopt another member's notice; return whether it prolongs the hold."""
+    def adopt(self, notice: EmbargoNotice, now: float) -> bool:
+        """Adopt another member's notice; return whether it prolongs the embargo."""
         if not self._serial < notice.serial <= self._serial + SERIALS_AHEAD:
             return False
         self._serial = notice.serial
@@ -79,11 +79,11 @@ class Hold:
             self._rival, self._contact = notice.rival, notice.contact
         return True
 
-    def notice(self, now: float) -> HoldNotice | None:
-        """Return the notice for other members. After a hold it keeps their serials level with this one."""
+    def notice(self, now: float) -> EmbargoNotice | None:
+        """Return the notice for other members. After an embargo it keeps their serials up to date."""
         if now < self.until:
-            return HoldNotice(self._serial, self.until - now, self._rival, self._contact)
-        return HoldNotice(self._serial, 0.0) if self._serial > FOUNDING else None
+            return EmbargoNotice(self._serial, self.until - now, self._rival, self._contact)
+        return EmbargoNotice(self._serial, 0.0) if self._serial > FOUNDING else None
 
     def wake(self, now: float) -> None:
         if now >= self.due:
