@@ -27,7 +27,8 @@ from rapid.errors import (
     StateError,
     WaitTimeout,
 )
-from rapid.log import FLUSH_TIMEOUT, flushed, log
+from rapid.log import flushed, log
+from rapid.log_thread import FLUSH_TIMEOUT
 from rapid.overlay.member import (
     ClusterId,
     Endpoint,
@@ -853,7 +854,7 @@ class Cluster:
                 "a member is closed and has not ended in time: something blocks the library's thread",
                 listen=str(self._listen),
             )
-        if not (logged := flushed()).done():
+        if (logged := flushed()) is not None:
             await asyncio.wait([asyncio.wrap_future(logged)], timeout=FLUSH_TIMEOUT)
 
     async def _hand_off(self, lease: LeaseClient) -> None:

@@ -51,7 +51,7 @@ def _log_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(autouse=True)
 def _structlog_as_it_was() -> Iterator[None]:
-    """An agent in this process configures it, and the library follows: no later test shall be logged so."""
+    """The library follows a test that configures structlog: no later test shall be logged so."""
     yield
     if "structlog" in sys.modules:
         sys.modules["structlog"].reset_defaults()

@@ -18,7 +18,8 @@ import pytest
 import structlog
 from structlog.testing import capture_logs
 
-from rapid.log import DROPPED, LIMIT, LOGGER, Log
+from rapid.log import DROPPED, LOGGER, Log
+from rapid.log_thread import LIMIT
 
 
 @pytest.fixture
@@ -151,22 +152,22 @@ def test_without_an_interested_handler_no_thread_is_started() -> None:
     deaf.setLevel(logging.CRITICAL)
     with without_handlers():
         log.warning("an event")
-        assert not log.is_enabled_for(logging.ERROR)
+        assert not log.is_configured
         LOGGER.addHandler(deaf)
         try:
             log.error("an event")
         finally:
             LOGGER.removeHandler(deaf)
-    assert log._thread is None
+    assert log.flushed() is None
 
 
 @pytest.mark.usefixtures("unconfigured")
 def test_a_logger_that_does_not_propagate_has_only_its_own_handlers() -> None:
     log = Log()
-    assert log.is_enabled_for(logging.ERROR), "pytest's handlers are the root's"
+    assert log.is_configured, "pytest's handlers are the root's"
     LOGGER.propagate = False
     try:
-        assert not log.is_enabled_for(logging.ERROR)
+        assert not log.is_configured
     finally:
         LOGGER.propagate = True
 
@@ -198,24 +199,11 @@ def test_structlogs_own_level_is_asked_before_a_thread_is_started() -> None:
     )
     log = Log()
     log.info("an event")
-    assert log._thread is None
+    assert log.flushed() is None
     log.warning("trouble")
     log.flush()
     assert "trouble" in out.getvalue()
     assert "an event" not in out.getvalue()
-
-
-@pytest.mark.usefixtures("unconfigured")
-def test_structlogs_configuration_is_asked_for_at_its_lowest_level() -> None:
-    asked: list[str] = []
-    log = Log()
-    log.configure, log.lowest = lambda: asked.append("now"), logging.WARNING
-    with capture_logs():
-        log.info("an event")
-        assert asked == []
-        log.warning("trouble")
-        log.flush()
-    assert asked == ["now"]
 
 
 @pytest.mark.usefixtures("unconfigured")
@@ -246,7 +234,7 @@ def test_a_structlog_configuration_on_top_of_standard_logging_is_used(
 def test_an_event_below_the_loggers_level_starts_no_thread(handled: list[logging.LogRecord]) -> None:
     log = Log()
     log.debug("a message was rejected", reason="an odd one")
-    assert log._thread is None
+    assert log.flushed() is None
     log.warning("a thread now")
     log.flush()
     assert [record.levelname for record in handled] == ["WARNING"]
@@ -258,18 +246,6 @@ def test_events_are_logged_by_structlog_where_that_is_configured() -> None:
         log.warning("it is late", seconds=2)
         assert log.flush()
     assert logs == [{"event": "it is late", "seconds": 2, "log_level": "warning"}]
-
-
-def test_the_configuration_is_asked_for_once_and_not_before_it_is_needed() -> None:
-    asked: list[str] = []
-    log = Log()
-    log.configure = lambda: asked.append("now")
-    assert asked == []
-    with capture_logs():
-        log.warning("one")
-        log.warning("two")
-        log.flush()
-    assert asked == ["now"]
 
 
 @pytest.mark.usefixtures("unconfigured")
@@ -334,12 +310,12 @@ def test_logging_goes_on_after_a_handler_has_raised(
 def test_the_logging_thread_ends_when_idle_and_starts_again(
     handled: list[logging.LogRecord], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("rapid.log.IDLE", 0.01)
+    monkeypatch.setattr("rapid.log_thread.IDLE", 0.01)
     log = Log()
     for number in (1, 2):
         log.warning("an event", number=number)
         deadline = time.monotonic() + 45
-        while log._thread is not None:
+        while log._thread.is_running:
             assert time.monotonic() < deadline
             time.sleep(0.001)
         assert len(handled) == number

@@ -6,14 +6,13 @@ import argparse
 import asyncio
 import gc
 import json
-import logging
 import os
 import signal
 import sys
 import threading
 from argparse import SUPPRESS
 from collections import Counter
-from collections.abc import Callable, MutableMapping
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
@@ -21,6 +20,7 @@ from typing import Any
 
 from rapid.agent.address import ADMIN
 from rapid.agent.agent_config import AgentConfig
+from rapid.agent.log_lines import printed_log
 from rapid.agent.output import Output
 from rapid.agent.printable import printable
 from rapid.agent.reports import as_text
@@ -29,14 +29,10 @@ from rapid.agent.sources import configured, print_warning, written_in
 from rapid.agent.values import BASES, split_settings
 from rapid.cli.pairs import metadata_of
 from rapid.errors import EndpointError, MetadataError, RapidError, SettingsError, StateError
-from rapid.log import configured_by
 from rapid.parsing import unquote
 
 FEWER_THREADS = "-event_engine_client"
 """The gRPC experiment to disable. Without it a message passes through fewer threads."""
-
-LOWEST = logging.WARNING
-"""The lowest level of the log. Events below it are printed as reports on standard output."""
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
@@ -215,41 +211,12 @@ def _configure_service(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _configure_log() -> None:
-    import structlog
-    from structlog.dev import ConsoleRenderer, plain_traceback, set_exc_info
-
-    structlog.configure(
-        processors=[
-            structlog.contextvars.merge_contextvars,
-            structlog.processors.add_log_level,
-            structlog.processors.StackInfoRenderer(),
-            set_exc_info,
-            structlog.processors.TimeStamper(fmt="%Y-%m-%d %H:%M:%S", utc=False),
-            _escape_event,
-            # without colours, so that text from other members cannot imitate them
-            ConsoleRenderer(colors=False, exception_formatter=plain_traceback),
-        ],
-        # looked up at each event, because standard error may be replaced
-        logger_factory=lambda *_: structlog.PrintLogger(sys.stderr),
-        wrapper_class=structlog.make_filtering_bound_logger(LOWEST),
-    )
-
-
-def _escape_event(logger: object, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-    """Escape control characters in a log event, so that no value can begin a new line."""
-    for name, value in event.items():
-        if isinstance(value, str):
-            event[name] = printable(value)
-    return event
-
-
+@printed_log()
 def run(args: argparse.Namespace) -> int:
     """Run the agent. The exit status is described in its epilog."""
     for number in ending_signals():
         signal.signal(number, _end)
     os.environ.setdefault("GRPC_EXPERIMENTS", FEWER_THREADS)
-    configured_by(_configure_log, LOWEST)
     counts: Counter[str] = Counter()
     output = Output(json.dumps if args.json else as_text, counts)
     try:

@@ -14,13 +14,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from rapid.agent.address import ADMIN
+from rapid.agent.log_lines import printed_log
 from rapid.agent.printable import printable
 from rapid.agent.reports import Report
 from rapid.agent.sources import configured, print_warning, written_in
 from rapid.cli import agent
 from rapid.command.shard_list import parse_shards
 from rapid.errors import EndpointError, MetadataError, RapidError, SettingsError
-from rapid.log import configured_by
 from rapid.parsing import duration
 
 if TYPE_CHECKING:
@@ -86,6 +86,7 @@ def _parse_grace(text: str) -> float:
     raise argparse.ArgumentTypeError(f"{text!r}: expected 0 to 3000 seconds, such as 30 or 2m")
 
 
+@printed_log()
 def run(args: argparse.Namespace) -> int:
     """Return the exit status that the epilog describes."""
     environment = dict(os.environ)  # before the import of gRPC adds to it
@@ -103,7 +104,6 @@ def run(args: argparse.Namespace) -> int:
     if shutil.which(command[0]) is None:
         number = errno.EACCES if os.sep in command[0] and os.path.exists(command[0]) else errno.ENOENT
         return _fail(f"cannot start {command[0]!r}: {os.strerror(number)}", start_failure_status(number))
-    configured_by(agent._configure_log, agent.LOWEST)
     joined = asyncio.Event()
     # as under nohup; the command inherits this, and still receives the signal if it installs a handler
     ignored = [number for number in _numbers(PASSED_ON) if signal.getsignal(number) is signal.SIG_IGN]

@@ -99,7 +99,7 @@ class Reporter:
     @property
     def _takes_singleton_events(self) -> bool:
         """Whether to log a singleton's event. Alerts written for 0.1.0 expect it for shards too."""
-        return self._block.job.kind == "singleton" or log.is_enabled_for(ERROR)
+        return self._block.job.kind == "singleton" or log.is_configured
 
     def declined(self, item: object, *, moves: bool) -> None:
         if moves:

@@ -28,11 +28,12 @@ from rapid import (
     ViewGap,
 )
 from rapid.agent.agent_config import AgentConfig
+from rapid.agent.log_lines import printed_log
 from rapid.agent.reports import Report, as_alert, as_report, as_text, now
 from rapid.cli import COMMANDS, main
-from rapid.cli.agent import _configure_log, configure, given
+from rapid.cli.agent import configure, given
 from rapid.detection.alert import Alert, Status
-from rapid.log import configured_by, log
+from rapid.log import log
 
 A, B, C = (Endpoint("10.0.0.1", port) for port in (7400, 7401, 7402))
 ID = NodeId(bytes(16))
@@ -152,12 +153,13 @@ def test_the_options_of_tls(arguments: list[str], fields: dict[str, object]) -> 
 def test_the_log_for_people_has_one_printable_line_for_each_event(
     capsys: pytest.CaptureFixture[str], own_signals: None
 ) -> None:
-    configured_by(_configure_log)
-    log.warning("told\x1b[2J", reason="a\nb\u202e", other=["c\x9b"])
-    try:
-        raise ValueError("of a peer")
-    except ValueError:
-        log.exception("failed")
+    with printed_log():
+        log.warning("told\x1b[2J", reason="a\nb\u202e", other=["c\x9b"])
+        try:
+            raise ValueError("of a peer")
+        except ValueError:
+            log.exception("failed")
+    log.warning("after the command, which has left no configuration behind")
     said, *traceback = capsys.readouterr().err.splitlines()
     assert said.isprintable()
     assert r"told\x1b[2J" in said

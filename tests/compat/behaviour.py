@@ -40,6 +40,11 @@ def prepare(version, main):
         lines.append(f"{test}: {reason}")
     (tree / "left-out.txt").write_text("\n".join(lines) + "\n")
     print(f"{len(removed)} tests use private names; {tree / 'left-out.txt'} lists all that are left out")
+    # a fixture of the commands' tests restores a private attribute of the log, which only the releases have
+    fixtures = tree / "tests" / "cli" / "conftest.py"
+    fixtures.write_text(
+        fixtures.read_text().replace("'configure', None)", "'configure', None, raising=False)")
+    )
     shutil.rmtree(tree / "rapid")
     shutil.copytree(main / "rapid", tree / "rapid", ignore=shutil.ignore_patterns(".build"))
     shutil.copy(HERE / "old_examples.py", tree / "tests" / "test_example_programs.py")
