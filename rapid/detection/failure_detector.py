@@ -24,7 +24,7 @@ class FailureDetector(Protocol):
     Derive from this, or write a class with the same two names: ``Cluster(failure_detector=MyDetector)`` makes
     one for each subject. Its decision may change with every outcome.
 
-    Both members run on the protocol's thread, so they must not block or read a clock. A detector that raises
+    Both methods run on the protocol's thread, so they must not block or read a clock. A detector that raises
     is replaced by the default one.
     """
 

@@ -20,16 +20,15 @@ POLL = 0.02
 
 
 class Lease:
-    """Whether exclusive work may go on. It never blocks, and can be used on any thread.
+    """The permission to continue exclusive work. It never blocks, and can be used on any thread.
 
-    What :func:`rapid.singleton` with ``exclusive=True`` and :func:`rapid.shards` run has a lease of its own,
-    which ``cluster.lease`` returns there: it ends once another member may begin with the same work. The
-    library cancels the work in time. Check the lease yourself before a step that cannot be undone, and in
-    threads, which cannot be cancelled.
+    Each shard and exclusive singleton has its own lease, which ``cluster.lease`` returns inside that work. It
+    ends before another member may start the same work, and the library cancels the work in time. Check the
+    lease yourself before a step that cannot be undone, and in threads, which cannot be cancelled.
 
-    Elsewhere ``cluster.lease`` is that of the member. It is kept while there is exclusive work, and within
-    ``with cluster.lease:``. While it is valid, a majority has taken part in this member's view a moment ago:
-    use that to answer only while this process is not cut off.
+    Elsewhere ``cluster.lease`` is the member's lease. It is renewed while there is exclusive work, and inside
+    ``with cluster.lease:``. A valid lease means that a majority has just confirmed this member's view, so a
+    service can use it to stop answering when it is cut off.
     """
 
     def __init__(self, until: Callable[[], float], shared: LeaseClient | None = None) -> None:

@@ -51,7 +51,7 @@ def leader(members: Iterable[Member], name: str) -> Member | None:
 
 
 class HashRing:
-    """Which members own a key, by weighted rendezvous hashing. Immutable.
+    """Assigns keys to members by weighted rendezvous hashing. Immutable.
 
     Every member draws a number for a key, and the highest owns it. So a member that joins takes keys
     from the others and nothing else moves; when one is removed, its keys are spread over the rest. Members
@@ -63,7 +63,7 @@ class HashRing:
         weight: The metadata key of a member's weight; None for equal weights. A member's share is in
             proportion to that number. It is 1 when there is none or it is not a number from 0 up, and a
             member with 0 owns nothing.
-        zone: The metadata key of what members have in common that may fail together; None for no zones.
+        zone: The metadata key of a member's failure domain, such as its rack; None for no zones.
 
     Raises:
         SettingsError: ``replicas`` is less than 1.
@@ -97,7 +97,7 @@ class HashRing:
         return self._names, self._weights, self._zones
 
     def owner(self, key: RingKey) -> Member:
-        """The member that owns the key.
+        """Return the member that owns the key.
 
         Args:
             key: A str, bytes, an int, or a tuple of these. Equal keys have the same owner; so have 7 and "7".
@@ -118,10 +118,10 @@ class HashRing:
         return self.members[min(best)[-1]]
 
     def owners(self, key: RingKey, n: int | None = None) -> tuple[Member, ...]:
-        """The members that own the key; all there are when they are fewer than asked for.
+        """Return the members that own the key, or all members if there are too few.
 
-        The first is :meth:`owner`. No zone has two of them while another has none, none has three
-        while another that has more members has one, and so on. With a larger ``n`` the same ones come first.
+        The first is :meth:`owner`. They are spread over the zones as evenly as the zones' sizes allow.
+        A larger ``n`` extends the result without reordering it.
 
         Args:
             key: As for :meth:`owner`.
@@ -170,7 +170,7 @@ class HashRing:
 def moved_keys(
     keys: Iterable[Key], before: HashRing, after: HashRing
 ) -> dict[Key, tuple[Member | None, Member | None]]:
-    """The keys whose owner has changed, each with its old and its new owner.
+    """Return the keys whose owner has changed, each with its old and its new owner.
 
     A process that was restarted at the same address is another owner: it has lost what it held in memory.
     A member that was updated is the same one.

@@ -21,7 +21,7 @@ _NOBODY = HashRing(())
 
 @dataclass(frozen=True)
 class RingChange(Generic[Key]):
-    """What one view moved to this member and from it. ``ring`` and ``before`` name the other owners."""
+    """The keys that this member gained and lost in a view. ``ring`` and ``before`` name the other owners."""
 
     view: View
     """The newest view."""

@@ -23,7 +23,7 @@ from rapid.views.view import (
 
 
 class MemberState(StrEnum):
-    """What a member is at the moment. The values are what health probes, metrics and the agent report."""
+    """The current state of a member, as health probes, metrics and the agent report it."""
 
     JOINING = "joining"
     """It has no view yet."""
@@ -34,7 +34,7 @@ class MemberState(StrEnum):
     EVICTED = "evicted"
     """The cluster went on without it, and it is joining again."""
     MERGING = "merging"
-    """It moves to a larger cluster, which has let it in; its first view there is next."""
+    """It is moving to a higher-ranking cluster, which has admitted it."""
     LEAVING = "leaving"
     """It has begun to leave."""
     CLOSED = "closed"
@@ -75,7 +75,7 @@ class MemberStatus:
     """A member's state and newest view, both of the same moment; see :attr:`rapid.Cluster.status`."""
 
     state: MemberState
-    """What the member is."""
+    """The current state."""
     view: View | None
     """The newest view; None before the first."""
     reason: str | None = None

@@ -18,9 +18,9 @@ _VERSION_BYTES = 8
 @public_value
 @dataclass(frozen=True, slots=True)
 class FencingToken:
-    """The name of one view, ordered by ``version`` among those of the same cluster.
+    """Identifies a view, so that a resource can reject requests from a former owner.
 
-    Two of different clusters are unequal and have no order.
+    Tokens of one cluster are ordered by ``version``. Those of different clusters have no order.
 
     Raises:
         TokenError: The parts are not those of a view. Comparing the order of two clusters' tokens raises it
@@ -43,7 +43,7 @@ class FencingToken:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Read what ``str()`` gave. Raises :class:`TokenError` on anything else."""
+        """Parse the result of ``str(token)``. Raises :class:`TokenError` on anything else."""
         if issubclass(LockToken, cls) and (found := _LOCK_TEXT.fullmatch(text)):
             return cast("Self", LockToken(found[1], int(found[2]), int(found[3])))
         found = _TEXT.fullmatch(text)
@@ -53,7 +53,7 @@ class FencingToken:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """Read what ``bytes()`` gave. Raises :class:`TokenError` on anything else."""
+        """Parse the result of ``bytes(token)``. Raises :class:`TokenError` on anything else."""
         if issubclass(LockToken, cls) and len(data) == ClusterId.SIZE + 2 * _VERSION_BYTES:
             view, serial = FencingToken.from_bytes(data[:-_VERSION_BYTES]), data[-_VERSION_BYTES:]
             return cast("Self", LockToken(view.cluster_id, view.version, int.from_bytes(serial, "big")))

@@ -38,12 +38,12 @@ class _Work:
 
 @dataclass(frozen=True, init=False)
 class View:
-    """The members of the cluster, as all of them agree, between two changes.
+    """One agreed version of the list of members.
 
     ``(cluster_id, version)`` is unique to a view, and ``version`` grows by one with each change:
     together they are a fencing token, ``token``. Members that hold the same ``(cluster_id, version)``
-    hold the same ``members``, in the same order. So what is a function of a view, as :meth:`leader` and
-    :meth:`ring` are, is the same for all of them.
+    hold the same ``members``, in the same order. They therefore get the same results from
+    :meth:`leader` and :meth:`ring`.
     """
 
     cluster_id: str
@@ -138,7 +138,7 @@ class View:
         return (Endpoint.parse(what) if isinstance(what, str) else what) in self._by_endpoint
 
     def member(self, endpoint: str | Endpoint) -> Member | None:
-        """The member at this address; None when there is none.
+        """Return the member at this address, or None.
 
         Args:
             endpoint: An :class:`Endpoint`, or ``"host:port"``.
@@ -149,9 +149,9 @@ class View:
         return self._by_endpoint.get(as_endpoint(endpoint))
 
     def since(self, before: View) -> ViewChange:
-        """What has changed since an earlier view, as if it were one change; for use after a :class:`ViewGap`.
+        """Return all differences from an earlier view as one change. Use it after a :class:`ViewGap`.
 
-        Views do not tell why a member was removed, so that ``left`` is False for all of them.
+        Views do not record why a member was removed, so ``left`` is False for all of them.
         """
         gone = sorted((member for member in before.members if member not in self), key=lambda m: m.endpoint)
 
@@ -168,13 +168,13 @@ class View:
 
     @property
     def token(self) -> FencingToken:
-        """The name of this view, for a resource that refuses those with an older one."""
+        """The fencing token of this view. A resource can use it to reject requests from older views."""
         return FencingToken(self.cluster_id, self.version)
 
     def leader(
         self, *, role: str | None = None, where: placement.Where | None = None, name: str = ""
     ) -> Member | None:
-        """One member, chosen for tasks that only one may do. It is the same for all who hold this view.
+        """Return the leader, which is the same for all members that hold this view.
 
         The leader stays when others are removed, and is replaced by one that joins n others with a
         probability of 1 / (n + 1). Members that hold different views may have different leaders.
@@ -200,10 +200,9 @@ class View:
         role: str | None = None,
         where: placement.Where | None = None,
     ) -> placement.HashRing:
-        """The ring that says which members own which keys; see :class:`HashRing`.
+        """Return the ring that assigns keys to members; see :class:`HashRing`.
 
-        It is made once for the same arguments and kept with the view. With ``where`` it is made at each call:
-        keep it yourself, as long as the view.
+        The view caches the ring for each set of arguments. With ``where`` it cannot, so keep the result.
 
         Args:
             replicas: How many members own a key.
@@ -299,7 +298,7 @@ class ViewChange:
 
 @dataclass(frozen=True)
 class ViewGap:
-    """Views were skipped: the reader was too slow, or this member had missed them itself.
+    """Views were skipped, because the reader was too slow or this member missed them.
 
     ``view.since(last)`` gives what has changed, where ``last`` is the last view known. This also brings the
     first view after an :class:`Evicted`, and the first one in another cluster.
@@ -308,7 +307,7 @@ class ViewGap:
     view: View
     """The newest view."""
     skipped: int
-    """How many views between the last one given and ``view`` are not given; 0 in another cluster."""
+    """The number of views skipped before ``view``; 0 in another cluster."""
 
     def __repr__(self) -> str:
         return f"ViewGap(version={self.view.version}, {_counted(self.view.size)}, {self.skipped} skipped)"
@@ -328,4 +327,4 @@ Change = (
     | QuorumRestored
     | OtherClusterFound
 )
-"""What :meth:`rapid.Cluster.changes` gives and :meth:`rapid.Cluster.subscribe` calls back with."""
+"""Any event from :meth:`rapid.Cluster.changes` or :meth:`rapid.Cluster.subscribe`."""
