@@ -127,6 +127,10 @@ class Overloaded(NotExecuted):
     """Too many calls, or too many bytes, are in flight. The handler did not run: retry after a pause."""
 
 
+class ServiceAbsent(NotExecuted):
+    """The receiver is not in the block that takes the call. Internal: callers catch :class:`NotExecuted`."""
+
+
 class OutcomeUnknown(CallError):
     """The request was sent and no response came. The handler may have run, or may still run.
 

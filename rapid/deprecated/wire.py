@@ -1,6 +1,7 @@
-"""Explains the one join that cannot work with release 0.0.1: that of a view larger than a frame.
+"""What earlier releases send and read differently.
 
-That release sends frames of up to 4 MiB, and cannot read a view in pieces.
+Release 0.0.1 sends frames of up to 4 MiB, and cannot read a view in pieces. So one join cannot work with it:
+that of a view larger than a frame.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ _REMEDY = f"set message_limit={4 * 1024 * 1024} in all newer members"
 FRAME_TOO_LARGE = (
     f"it sent a frame above message_limit, as release 0.0.1 does for a view above 64 KiB; {_REMEDY}"
 )
+ABSENT_IN_0_2 = b"it does not offer "
+"""How release 0.2.0, which has no kind of reply for that, begins to refuse a call to an unknown service."""
 
 
 def refuse_pieces(message: Message, receiver: Endpoint | None, attempt: int) -> JoinReply | None:

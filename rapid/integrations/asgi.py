@@ -13,7 +13,7 @@ from urllib.parse import quote, unquote
 import rapid
 from rapid.arguments import require_bool, require_callable, require_whole
 from rapid.durations import Duration, require_seconds
-from rapid.errors import HandlerError, NotExecuted, OutcomeUnknown, SettingsError, StateError
+from rapid.errors import HandlerError, NotExecuted, OutcomeUnknown, ServiceAbsent, SettingsError, StateError
 from rapid.integrations.asgi_keys import path_key, route_path
 from rapid.integrations.asgi_messages import (
     EVENT_STREAM,
@@ -36,7 +36,7 @@ from rapid.integrations.asgi_owner import CLUSTER, FORWARDED_LIMIT, FULL, WATCH_
 from rapid.integrations.asgi_streams import DONE, MOVED, Client, relay
 from rapid.integrations.asgi_tunnels import Tunnels
 from rapid.log import log
-from rapid.messaging.exchange import is_absent
+from rapid.overlay.member import LEVEL_0_3
 from rapid.runtime.environment import environment
 from rapid.work.assignment import fingerprint
 from rapid.work.shards import shards
@@ -47,8 +47,6 @@ _BODY_LIMIT = 63 * 1024 * 1024
 """A call carries 64 MiB, headers included."""
 _FIRST_PAUSE, _LONGEST_PAUSE = 0.02, 0.25
 """Seconds between the attempts to reach the owner of a WebSocket or a stream."""
-_FORWARDING_LEVEL = 4
-"""The first protocol level whose members accept forwarded WebSockets and streams."""
 
 
 class _ShardOptions(TypedDict, total=False):
@@ -285,7 +283,7 @@ class ShardMiddleware:
                     )
                     break
                 except NotExecuted as error:
-                    if is_absent(error) and owner.node_id.level < _FORWARDING_LEVEL:
+                    if isinstance(error, ServiceAbsent) and owner.node_id.level < LEVEL_0_3:
                         self._warn(owner, "it runs an older release, and has no url of its own")
                         break
             await asyncio.sleep(min(pause, left))
@@ -331,7 +329,7 @@ class ShardMiddleware:
         if is_shared or found[1].lower().encode() == header(scope, b"host").lower():
             return None
         if scope["type"] == "websocket":
-            if header(scope, b"origin") and owner.node_id.level >= _FORWARDING_LEVEL:
+            if header(scope, b"origin") and owner.node_id.level >= LEVEL_0_3:
                 return None  # browsers follow no redirect of a WebSocket
             url = url.replace("http", "ws", 1)
         # without the root path, which no proxy removes on the way to that server

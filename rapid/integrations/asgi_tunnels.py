@@ -19,8 +19,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
 
-from rapid.errors import CallError, NotExecuted, Overloaded
-from rapid.messaging.exchange import is_absent
+from rapid.errors import CallError, NotExecuted, Overloaded, ServiceAbsent
 from rapid.overlay.member import Endpoint, Member
 
 if TYPE_CHECKING:
@@ -246,7 +245,9 @@ class Tunnels:
                     await self._send(link)
                     answered_at = self._loop.time()
                 except CallError as error:
-                    if is_absent(error) or (self._closing and not isinstance(error, Overloaded)):
+                    if isinstance(error, ServiceAbsent) or (
+                        self._closing and not isinstance(error, Overloaded)
+                    ):
                         return
                     if self._loop.time() > answered_at + PATIENCE:
                         link.give_up()

@@ -11,10 +11,9 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
-from rapid.errors import CallError
+from rapid.errors import CallError, ServiceAbsent
 from rapid.locking.table import Entry, Table
 from rapid.log import log
-from rapid.messaging.exchange import is_absent
 from rapid.protocol.lease.drift import at_least
 from rapid.runtime.clock import clock
 from rapid.views.view import View, ViewChange, ViewGap
@@ -137,7 +136,7 @@ class Grantor:
                     self._apply(peer, *json.loads(await self._call(peer, polls=True)))
                     self._mark_heard(peer)
             except CallError as error:
-                asks = not is_absent(error)
+                asks = not isinstance(error, ServiceAbsent)
                 if not asks:
                     self._apply(peer, True, [], [])
                     self._mark_heard(peer)

@@ -14,18 +14,25 @@ from typing import TYPE_CHECKING, Any, Self
 from rapid.arguments import require_callable, require_whole
 from rapid.cluster import Cluster
 from rapid.durations import Duration, to_seconds
-from rapid.errors import CallError, HandlerError, NotExecuted, SettingsError, StateError, WaitTimeout
+from rapid.errors import (
+    CallError,
+    HandlerError,
+    NotExecuted,
+    ServiceAbsent,
+    SettingsError,
+    StateError,
+    WaitTimeout,
+)
 from rapid.log import log
-from rapid.messaging.exchange import Exchange, is_absent
+from rapid.messaging.exchange import Exchange
 from rapid.messaging.inbox import Inbox
 from rapid.overlay.member import Endpoint, Member, as_endpoint
 from rapid.views.view import Evicted, QuorumLost, ViewChange, ViewGap
+from rapid.work.calls import check_bytes
 
 if TYPE_CHECKING:
     from rapid.runtime.feed import Changes
 
-SIZE_LIMIT = 64 * 1024 * 1024
-"""The most bytes of a message, a request or a response."""
 QUEUE_LIMIT = 64 * 1024 * 1024
 NAME_LIMIT = 255
 """The most bytes in the name of a block."""
@@ -185,7 +192,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self._require_open()
         if self._client.closed:
             raise StateError("the member is closed")
-        self._exchange.publish(_checked("the payload", payload))
+        self._exchange.publish(check_bytes("the payload", payload))
 
     async def flush(self, timeout: Duration | None = 10.0) -> None:  # noqa: ASYNC109 - as in rapid.blocking
         """Wait until each listener has received the messages so far, or is gone. It paces a fast publisher.
@@ -225,7 +232,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         """
         timeout = to_seconds("timeout", timeout)
         self._require_open()
-        payload = _checked("the payload", payload)
+        payload = check_bytes("the payload", payload)
         at, node_id = (
             (member.endpoint, member.node_id) if isinstance(member, Member) else (as_endpoint(member), None)
         )
@@ -256,7 +263,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         """
         timeout = to_seconds("timeout", timeout)
         self._require_open()
-        payload = _checked("the payload", payload)
+        payload = check_bytes("the payload", payload)
 
         async def ask(member: Member) -> bytes | CallError:
             try:
@@ -268,7 +275,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         return {
             member: outcome
             for member, outcome in zip(asked, await asyncio.gather(*map(ask, asked)), strict=True)
-            if members is not None or isinstance(outcome, bytes) or not is_absent(outcome)
+            if members is not None or not isinstance(outcome, ServiceAbsent)
         }
 
     def _require_open(self) -> None:
@@ -324,7 +331,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         try:
             result = self._handle(sender, request[len(_ANY_PROCESS) :])
             response = await result if inspect.isawaitable(result) else result
-            return _RESULT + (b"" if response is None else _checked("the response", response))
+            return _RESULT + (b"" if response is None else check_bytes("the response", response))
         except Exception as error:
             self._report_failure("calls_failed", error)
             return _RAISED + f"{type(error).__name__}: {error}"[:ERROR_LIMIT].encode(errors="replace")
@@ -375,12 +382,3 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             return False
         self._warned[kind] = now
         return True
-
-
-def _checked(what: str, data: object) -> bytes:
-    if not isinstance(data, bytes | bytearray | memoryview):
-        raise TypeError(f"{what} must be bytes, not {type(data).__name__}")
-    data = bytes(data)
-    if len(data) > SIZE_LIMIT:
-        raise ValueError(f"{what} has {len(data)} bytes, and the limit is {SIZE_LIMIT}")
-    return data

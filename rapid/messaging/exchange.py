@@ -12,7 +12,7 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from rapid.errors import CallError, NotExecuted, WireError
+from rapid.errors import CallError, NotExecuted, ServiceAbsent, WireError
 from rapid.messaging.backlog import Backlog
 from rapid.messaging.batch import LAST, LISTENS, Batch
 from rapid.overlay.member import Endpoint, Member
@@ -32,14 +32,7 @@ FIRST_PAUSE, LONGEST_PAUSE = 0.02, 1.0
 SLOWEST_LINK = 100_000
 """Bytes per second that the timeout of a batch allows for."""
 
-_ABSENT = ("it does not offer ", "it serves no calls", "' has stopped")
-"""How the transport of each release says that a member has no such service."""
 _farewells: set[asyncio.Task[None]] = set()
-
-
-def is_absent(error: CallError) -> bool:
-    """Return whether a call failed because its receiver is not in the block."""
-    return isinstance(error, NotExecuted) and any(words in str(error) for words in _ABSENT)
 
 
 class Peer:
@@ -238,7 +231,7 @@ class Exchange:
             )
             answer = self._decode(response)
         except CallError as error:
-            if not is_absent(error):
+            if not isinstance(error, ServiceAbsent):
                 return False
             if peer.session == session:  # otherwise it has entered meanwhile
                 peer.present, peer.greeted = False, True
@@ -323,7 +316,7 @@ def _bid_farewell(client: LeaseClient, member: Member, service: str, last: bytes
             try:
                 await client.member.calls.request(member.endpoint, service, last, 2 * HEARTBEAT)
             except CallError as error:
-                if not is_absent(error) and not client.closed:
+                if not isinstance(error, ServiceAbsent) and not client.closed:
                     await asyncio.sleep(LONGEST_PAUSE / 2)
                     continue
             return

@@ -1,17 +1,20 @@
-"""Sends calls: the links from this member to the members that it calls. Runs on the library's thread."""
+"""Sends calls: the links from this member to the members that it calls."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections import defaultdict
+import threading
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, WireError
+from rapid.deprecated.wire import ABSENT_IN_0_2
+from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, ServiceAbsent, WireError
 from rapid.overlay.member import Endpoint
 from rapid.transport.call_frames import (
+    ABSENT,
     CLOSE,
+    EXTENDED,
     FAILED,
     NODE_ID,
     OVERLOADED,
@@ -41,7 +44,12 @@ CALLER_BYTES_LIMIT = 128 * 1024 * 1024
 RECONNECT_PAUSE = 0.02
 """Seconds between the end of a link and the next connection to its peer, which prevents a busy loop."""
 
-_ERRORS: dict[int, type[CallError]] = {REFUSED: NotExecuted, OVERLOADED: Overloaded, FAILED: OutcomeUnknown}
+_ERRORS: dict[int, type[CallError]] = {
+    REFUSED: NotExecuted,
+    ABSENT: ServiceAbsent,
+    OVERLOADED: Overloaded,
+    FAILED: OutcomeUnknown,
+}
 
 
 class Call(Message):
@@ -59,8 +67,10 @@ class Call(Message):
         self.link: Link | None = None
 
     def settle(self, outcome: bytes | CallError) -> None:
-        """Wake the caller, unless it has stopped waiting. Called on the caller's event loop."""
-        if not self.future.done():
+        """Wake the caller, unless it has stopped waiting. Thread-safe."""
+        if not self.mailbox.is_here:
+            self.mailbox.post(self.settle, outcome)
+        elif not self.future.done():
             self.future.set_result(outcome)
 
     def error(self, kind: type[CallError], reason: str) -> CallError:
@@ -71,34 +81,36 @@ class Call(Message):
 class Link:
     """The calls in flight to one peer. A link that has ended stays so: no call is ever sent twice."""
 
-    def __init__(self, transport: Transport, node_id: bytes) -> None:
+    def __init__(self, transport: Transport) -> None:
         self.transport = transport
-        self.node_id = node_id
-        """The identity under which this member calls."""
         self.pending: dict[int, Call] = {}
         self.ended = False
-        self._loop = asyncio.get_running_loop()
+        self._loop = transport.loop
         self.last_used = self._loop.time()
-        self._budgets: defaultdict[bytes, Budget] = defaultdict(
-            lambda: Budget(CALLER_CALLS_LIMIT, CALLER_BYTES_LIMIT)
-        )
+        self._budgets: dict[bytes, Budget] = {}
+        """For each service with calls in flight."""
+        self._lock = threading.Lock()
+        """Guards the calls in flight and their budgets, for the local link."""
 
     def submit(self, call: Call) -> None:
         """Send a call, or fail it when too many are in flight."""
         self.last_used = self._loop.time()
-        budget = self._budgets[call.name]
-        if not budget.acquire(call.size):
-            call.mailbox.post(call.settle, call.error(Overloaded, str(budget)))
-            return
-        call.link = self
-        self.pending[call.id] = call
-        self._send(call)
+        with self._lock:
+            budget = self._budgets.get(call.name) or Budget(CALLER_CALLS_LIMIT, CALLER_BYTES_LIMIT)
+            if fits := budget.acquire(call.size):
+                call.link, self.pending[call.id], self._budgets[call.name] = self, call, budget
+        if fits:
+            self._send(call)
+        else:
+            call.settle(call.error(Overloaded, str(budget)))
 
     def forget(self, call_id: int) -> Call | None:
         """Remove and return a call, or return None when it is no longer in flight."""
-        call = self.pending.pop(call_id, None)
-        if call is not None:
-            self._budgets[call.name].release(call.size)
+        with self._lock:
+            if (call := self.pending.pop(call_id, None)) is not None:
+                (budget := self._budgets[call.name]).release(call.size)
+                if not budget.calls:
+                    del self._budgets[call.name]
         return call
 
     def end(
@@ -107,9 +119,10 @@ class Link:
         """Fail all calls in flight, each with the error for whether it was sent."""
         self.ended = True
         self.last_used = self._loop.time()
-        pending, self.pending = self.pending, {}
+        with self._lock:
+            pending, self.pending = self.pending, {}
         for call in pending.values():
-            call.mailbox.post(call.settle, call.error(sent if self._was_sent(call) else unsent, reason))
+            call.settle(call.error(sent if self._was_sent(call) else unsent, reason))
 
     def _was_sent(self, call: Call) -> bool:
         return call.take() is None
@@ -121,19 +134,25 @@ class Link:
         if (call := self.forget(call_id)) is None:
             return
         if kind == RESPONSE:
-            call.mailbox.post(call.settle, payload)
+            call.settle(payload)
         else:
-            call.mailbox.post(call.settle, call.error(_ERRORS[kind], payload.decode(errors="replace")))
+            call.settle(call.error(_ERRORS[kind], payload.decode(errors="replace")))
 
 
 class LocalLink(Link):
-    """The calls of this member to itself. They have the same limits and need no connection."""
+    """The calls of this member to itself. Thread-safe.
 
-    def __init__(self, transport: Transport, node_id: bytes, server: CallServer) -> None:
-        super().__init__(transport, node_id)
+    They have the same limits as the others, and need neither a connection nor the library's thread.
+    """
+
+    def __init__(self, transport: Transport, server: CallServer) -> None:
+        super().__init__(transport)
         self._server = server
 
     def _send(self, call: Call) -> None:
+        if self.transport.closed:  # checked once the call is pending, so that a later close fails it
+            self._complete(call.id, REFUSED, b"this member is closed")
+            return
         if (payload := call.take()) is None:
             return
         admitted = self._server.admit(call.name, call.size)
@@ -143,18 +162,23 @@ class LocalLink(Link):
             self._complete(call.id, *admitted)
 
     def _reply(self, call: Call, service: Service, kind: int, payload: bytes) -> None:
-        service.budget.release(call.size)
-        service.sent(len(payload))
+        service.release(call.size, len(payload))
         self._complete(call.id, kind, payload)
 
 
 class RemoteLink(Link):
-    """The calls to another member, on a connection of their own so that probes never queue behind them."""
+    """The calls to another member, on a connection of their own so that probes never queue behind them.
+
+    It runs on the library's thread.
+    """
 
     def __init__(self, transport: Transport, node_id: bytes, peer: Endpoint, not_before: float) -> None:
-        super().__init__(transport, node_id)
+        super().__init__(transport)
+        self.node_id = node_id
+        """The identity under which this member calls."""
         self._peer = peer
-        self._outbox = Outbox(transport.settings.message_limit)
+        self._outbox = Outbox()
+        self._is_extended = False
         self._inbox = Inbox(self._admit)
         self._channel: grpc.aio.Channel | None = None
         self._tasks = [transport.spawn(self._run(not_before))]
@@ -208,17 +232,18 @@ class RemoteLink(Link):
         transport = self.transport
         timeout = max(CONNECT_TIMEOUT, transport.settings.probe_interval)
         addresses = await resolve(transport.resolver, self._peer.host, timeout)
-        self._channel = transport.dial(
-            self._peer, addresses, call_channel_options(transport.settings, timeout)
-        )
-        metadata = ((SENDER, str(transport.me).encode()), (NODE_ID, bytes(self.node_id)))
+        self._channel = transport.dial(self._peer, addresses, call_channel_options(timeout))
+        metadata = ((SENDER, str(transport.me).encode()), (NODE_ID, bytes(self.node_id)), EXTENDED)
         stream = self._channel.stream_stream(CALLS_METHOD)(metadata=metadata)
-        if await await_greeting(stream, timeout):
+        if greeting := await await_greeting(stream, timeout):
+            self._is_extended = EXTENDED in greeting
+            if not self._is_extended:
+                self._outbox.limit_frames(transport.settings.message_limit)
             return stream
         transport.resolver.forget(self._peer.host)
         code, details = await stream.code(), str(await stream.details() or "")
         if code is grpc.StatusCode.UNIMPLEMENTED:
-            self.end("it serves no calls, or runs a release without them")
+            self.end("it serves no calls, or runs a release without them", unsent=ServiceAbsent)
         else:
             self.end(
                 explain(details),
@@ -240,7 +265,8 @@ class RemoteLink(Link):
                 if kind == CLOSE:
                     self.end("it closed the connection first", sent=NotExecuted)
                     return
-                self._complete(call_id, kind, payload)
+                is_absent = kind == REFUSED and not self._is_extended and payload.startswith(ABSENT_IN_0_2)
+                self._complete(call_id, ABSENT if is_absent else kind, payload)
 
     def _admit(self, kind: int, call_id: int, name: bytes, size: int, patience: float) -> bool:
         if kind not in (RESPONSE, CLOSE) and kind not in _ERRORS:

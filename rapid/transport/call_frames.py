@@ -10,6 +10,9 @@ The patience of a request is the number of seconds that it may wait for its hand
 
 A payload that does not fit in its record continues in ``PIECE`` records. Each direction has at most one such
 payload under way, and small messages overtake it. Another format needs another method name.
+
+An end that has ``EXTENDED`` in its metadata reads frames of ``CALL_FRAME`` bytes, and the kind ``ABSENT``.
+Release 0.2.0 lacks it, and reads frames of ``message_limit`` bytes.
 """
 
 from __future__ import annotations
@@ -21,21 +24,23 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from rapid.errors import WireError
+from rapid.transport.grpc_options import CALL_FRAME
 from rapid.transport.rearming_timeout import RearmingTimeout
 from rapid.transport.streams import WRITE_TIMEOUT
 
 SENDER = "rapid-sender-bin"
 NODE_ID = "rapid-node-bin"
 """The keys of the request metadata with the caller's endpoint and node id."""
+EXTENDED = ("rapid-calls", "2")
 
 PAYLOAD_LIMIT = 64 * 1024 * 1024 + 64 * 1024
 """The most bytes in a request or a response: 64 MiB, and room for an envelope."""
 NAME_LIMIT = 1024
 """The most bytes in the name of a service."""
-FRAME_LIMIT = 1024 * 1024
-"""The most bytes in a frame, however high ``message_limit`` is: reading one must not delay the protocol."""
 RECORDS_LIMIT = 1024
-"""The most small messages in a frame, for the same reason."""
+"""The most small messages in a frame: reading one must not delay the protocol."""
+WRITE_STEP = 64 * 1024
+"""The bytes that a peer must read in each ``WRITE_TIMEOUT``."""
 SMALL_PAYLOAD = 16 * 1024
 """Payloads up to this size, in bytes, are never split."""
 
@@ -50,6 +55,8 @@ FAILED = 6
 """The handler may have run, and there will be no response."""
 CLOSE = 7
 """The receiver's last record. Requests that it has not answered were not executed, and never will be."""
+ABSENT = 8
+"""As ``REFUSED``, because the receiver does not offer the service."""
 
 _HEADER = struct.Struct("<BQfHII")
 
@@ -83,12 +90,11 @@ class Message:
 class Outbox:
     """Queues the messages of one direction of a stream, and packs them into frames.
 
-    Frames have at most ``message_limit`` bytes. ``packed(message)`` is called when the last byte of a message
-    is in a frame.
+    ``packed(message)`` is called when the last byte of a message is in a frame.
     """
 
-    def __init__(self, message_limit: int, packed: Callable[[Message], None] | None = None) -> None:
-        self._frame_size = min(message_limit, FRAME_LIMIT)
+    def __init__(self, frame_size: int = CALL_FRAME, packed: Callable[[Message], None] | None = None) -> None:
+        self._frame_size = frame_size
         self._packed = packed
         self._small: deque[Message] = deque()
         self._large: deque[Message] = deque()
@@ -100,6 +106,10 @@ class Outbox:
 
     def __len__(self) -> int:
         return len(self._small) + len(self._large)
+
+    def limit_frames(self, size: int) -> None:
+        """Send no frame above this many bytes."""
+        self._frame_size = min(self._frame_size, size)
 
     def put(self, message: Message) -> None:
         """Queue a message. One of kind ``CLOSE`` is sent after all others."""
@@ -128,6 +138,7 @@ class Outbox:
         try:
             while True:
                 while frame := self.pack():
+                    unread.seconds = WRITE_TIMEOUT * max(1, len(frame) // WRITE_STEP)
                     with unread:
                         await stream.write(frame)
                 self._wakeup = loop.create_future()

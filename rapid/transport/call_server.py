@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import threading
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -11,7 +12,9 @@ from typing import TYPE_CHECKING, Any
 from rapid.errors import EndpointError, IdentityError, WireError
 from rapid.overlay.member import Endpoint
 from rapid.transport.call_frames import (
+    ABSENT,
     CLOSE,
+    EXTENDED,
     FAILED,
     NODE_ID,
     OVERLOADED,
@@ -24,6 +27,7 @@ from rapid.transport.call_frames import (
 )
 from rapid.transport.call_service import Service, encode_reason
 from rapid.transport.grpc_import import grpc
+from rapid.transport.mailbox import Mailbox
 from rapid.transport.streams import ENDED, SERVER_METADATA, verify_client
 
 if TYPE_CHECKING:
@@ -38,21 +42,30 @@ UNREAD_LIMIT = 16384
 class CallServer:
     """Accepts the streams of members, and passes their requests to the services."""
 
-    def __init__(self, transport: Transport, is_member: Callable[[Endpoint, bytes], bool]) -> None:
+    def __init__(
+        self, transport: Transport, library: Mailbox, is_member: Callable[[Endpoint, bytes], bool]
+    ) -> None:
         self.transport = transport
+        self.library = library
         self.is_member = is_member
         self.services: dict[bytes, Service] = {}
         self.streams: dict[CallerStream, None] = {}
+        self._counting = threading.Lock()
+
+    def count(self, what: str) -> None:
+        """Increment a counter that local calls share. Thread-safe."""
+        with self._counting:
+            self.transport.stats[what] += 1
 
     def admit(self, name: bytes, size: int) -> Service | tuple[int, bytes]:
-        """Reserve room for a request and return its service, or return the reply that refuses it."""
+        """Reserve room for a request and return its service, or the refusal. Thread-safe."""
         service = self.services.get(name)
         if service is None:
-            return REFUSED, encode_reason(f"it does not offer {name.decode(errors='replace')!r}")
-        if not service.budget.acquire(size):
-            self.transport.stats["dropped:call"] += 1
+            return ABSENT, encode_reason(f"it does not offer {name.decode(errors='replace')!r}")
+        if not service.admit(size):
+            self.count("dropped:call")
             return OVERLOADED, encode_reason(f"{service.name!r} is overloaded there: {service.budget}")
-        self.transport.stats["calls_received"] += 1
+        self.count("calls_received")
         return service
 
     async def accept(self, context: Any) -> None:
@@ -115,7 +128,10 @@ class CallerStream:
         self._node_id = node_id
         self._loop = asyncio.get_running_loop()
         self._inbox = Inbox(self._admit)
-        self._outbox = Outbox(server.transport.settings.message_limit, _release)
+        self._outbox = Outbox(packed=_release)
+        self._is_extended = EXTENDED in tuple(context.invocation_metadata())
+        if not self._is_extended:
+            self._outbox.limit_frames(server.transport.settings.message_limit)
         self._arriving: dict[int, tuple[Service, int, float]] = {}
         """The service, size and patience of each request that is admitted but not complete."""
         self._running: set[int] = set()
@@ -143,7 +159,7 @@ class CallerStream:
         tasks: list[asyncio.Task[None]] = []
         try:
             with contextlib.suppress(*ENDED):
-                await self._context.send_initial_metadata(SERVER_METADATA)
+                await self._context.send_initial_metadata((*SERVER_METADATA, EXTENDED))
                 tasks = [self._server.transport.spawn(step()) for step in (self._read, self._write)]
                 await asyncio.wait([self._ended])
         finally:
@@ -157,7 +173,7 @@ class CallerStream:
         self._ended.set_result(None)
         self.closing = True
         for service, size, _ in self._arriving.values():
-            service.budget.release(size)
+            service.release(size, 0)
         self._arriving.clear()
         for message in self._outbox.clear():
             _release(message)
@@ -190,7 +206,8 @@ class CallerStream:
         for _, call_id, payload in self._inbox.unpack(frame):
             service, size, patience = self._arriving.pop(call_id)
             self._running.add(call_id)
-            service.dispatch(self._sender, payload, patience, partial(self._reply, call_id, service, size))
+            reply = partial(self._server.library.post, self._reply, call_id, service, size)
+            service.dispatch(self._sender, payload, patience, reply)
 
     def _admit(self, kind: int, call_id: int, name: bytes, size: int, patience: float) -> bool:
         if kind != REQUEST or call_id in self._running or call_id in self._arriving:
@@ -201,7 +218,7 @@ class CallerStream:
             return False
         admitted = self._server.admit(name, size)
         if not isinstance(admitted, Service):
-            self._outbox.put(Message(admitted[0], call_id, admitted[1]))
+            self._outbox.put(Message(self._translate(admitted[0]), call_id, admitted[1]))
             return False
         self._arriving[call_id] = admitted, size, patience
         return True
@@ -209,20 +226,22 @@ class CallerStream:
     def _reply(self, call_id: int, service: Service, request_size: int, kind: int, payload: bytes) -> None:
         self._running.discard(call_id)
         if self.closing:
-            service.budget.release(request_size)
-            service.sent(len(payload))
+            service.release(request_size, len(payload))
             self._server.transport.stats["dropped:reply"] += 1
             return
-        service.budget.size += len(payload) - request_size
-        reply = _Reply(kind, call_id, payload)
+        service.exchange(request_size, len(payload))
+        reply = _Reply(self._translate(kind), call_id, payload)
         reply.service = service
         self._outbox.put(reply)
+
+    def _translate(self, kind: int) -> int:
+        """Return the kind of reply that this caller understands."""
+        return REFUSED if kind == ABSENT and not self._is_extended else kind
 
 
 def _release(message: Message) -> None:
     if isinstance(message, _Reply):
-        message.service.budget.release(message.size)
-        message.service.sent(message.size)
+        message.service.release(message.size, message.size)
 
 
 def _identify(context: Any) -> tuple[Endpoint, bytes]:

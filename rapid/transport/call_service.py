@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context
@@ -13,7 +14,15 @@ from typing import Any, NamedTuple
 from rapid.errors import NotExecuted, OutcomeUnknown, Overloaded
 from rapid.log import log
 from rapid.overlay.member import Endpoint
-from rapid.transport.call_frames import FAILED, OVERLOADED, PAYLOAD_LIMIT, REFUSED, RESPONSE, SMALL_PAYLOAD
+from rapid.transport.call_frames import (
+    ABSENT,
+    FAILED,
+    OVERLOADED,
+    PAYLOAD_LIMIT,
+    REFUSED,
+    RESPONSE,
+    SMALL_PAYLOAD,
+)
 from rapid.transport.mailbox import Mailbox
 
 RECEIVER_CALLS_LIMIT = 4096
@@ -29,12 +38,12 @@ REASON_LIMIT = 1000
 """The most characters in the reason for a failed call."""
 
 Handler = Callable[[Endpoint, bytes], Coroutine[Any, Any, bytes]]
-Reply = Callable[[int, bytes], None]
-"""Receives the kind and the payload of a call's reply, on the library's thread."""
+Reply = Callable[[int, bytes], object]
+"""Receives the kind and the payload of a call's reply, on any thread."""
 
 
 class Budget:
-    """Counts calls and bytes in flight against two limits."""
+    """Counts calls and bytes in flight against two limits. Its owner guards it with a lock."""
 
     __slots__ = ("calls", "calls_limit", "size", "size_limit")
 
@@ -81,7 +90,8 @@ class Service:
     def __init__(self, name: str, handler: Handler, library: Mailbox, dropped: Callable[[], object]) -> None:
         self.name = name
         self.budget = Budget(RECEIVER_CALLS_LIMIT, RECEIVER_BYTES_LIMIT)
-        """Used on the library's thread only."""
+        self._lock = threading.Lock()
+        """Guards the budget and ``_sent``: local calls come from any thread."""
         self.stopped = False
         self._handler = handler
         self._library = library
@@ -89,30 +99,45 @@ class Service:
         self._now = library.loop.time
         self._application = Mailbox(asyncio.get_running_loop(), HANDLERS_PER_TURN)
         self._context = copy_context()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[bool]] = set()
         self._waiting: deque[_Request] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._expected = 0.0
         """The usual size of a response."""
-        # each counter has one writer, so the two threads need no lock
         self._produced = 0
         """The bytes of all replies so far; written on the application's loop."""
         self._sent = 0
-        """The bytes of those that have left; written on the library's thread."""
+        """The bytes of those that have left."""
+
+    def admit(self, size: int) -> bool:
+        """Count a request of this many bytes, unless that exceeds a limit. Thread-safe."""
+        with self._lock:
+            return self.budget.acquire(size)
 
     def dispatch(self, sender: Endpoint, payload: bytes, patience: float, reply: Reply) -> None:
-        """Run the handler, and call ``reply`` once with the outcome. Called on the library's thread.
+        """Run the handler for an admitted request, and call ``reply`` once with the outcome. Thread-safe.
 
-        The request is refused when the handler cannot start within ``patience`` seconds. :meth:`sent` must
-        follow each reply.
+        The request is refused when the handler cannot start within ``patience`` seconds.
         """
         request = _Request(sender, payload, self._now() + patience, reply)
-        if not self._application.post(self._arrive, request):
+        # A local call saves a turn of the loop, unless its handler would crowd the next turn, or a task
+        # factory could run it within the caller's step.
+        mailbox = self._application
+        if mailbox.is_here and len(self._tasks) < HANDLERS_PER_TURN and not mailbox.loop.get_task_factory():
+            self._arrive(request)
+        elif not mailbox.post(self._arrive, request):
             reply(REFUSED, encode_reason(f"the event loop of service {self.name!r} is closed"))
 
-    def sent(self, size: int) -> None:
-        """Take note that a reply has left this member, or never will. Called on the library's thread."""
-        self._sent += size
+    def exchange(self, request_size: int, reply_size: int) -> None:
+        """Count a reply that waits to be sent in place of its request. Thread-safe."""
+        with self._lock:
+            self.budget.size += reply_size - request_size
+
+    def release(self, size: int, reply_size: int) -> None:
+        """End a call that counts ``size`` bytes: its reply has left, or never will. Thread-safe."""
+        with self._lock:
+            self.budget.release(size)
+            self._sent += reply_size
         if self._waiting:
             self._application.post(self._start_waiting)
 
@@ -129,21 +154,20 @@ class Service:
                 if self._timer is None and waiting[0].deadline < inf:
                     self._timer = self._application.loop.call_later(waiting[0].deadline - now, self._on_timer)
                 return
-            sender, payload, _, reply = waiting.popleft()
+            request = waiting.popleft()
             if is_late:
-                cause = b"a busy event loop" if has_room else b"earlier responses to be sent"
-                self._reply(reply, OVERLOADED, b"it waited half of its timeout for " + cause)
+                self._refuse_late(
+                    request, b"a busy event loop" if has_room else b"earlier responses to be sent"
+                )
             elif self.stopped:
-                self._reply(reply, REFUSED, encode_reason(f"service {self.name!r} has stopped"))
+                self._reply(request.reply, ABSENT, encode_reason(f"service {self.name!r} has stopped"))
             else:
-                self._start(sender, payload, reply)
+                task = self._application.loop.create_task(self._run(request), context=self._context.copy())
+                self._tasks.add(task)
+                task.add_done_callback(partial(self._finish, request.reply))
 
-    def _start(self, sender: Endpoint, payload: bytes, reply: Reply) -> None:
-        admitted: list[bytes] = []
-        running = self._run(sender, payload, admitted)
-        task = self._application.loop.create_task(running, context=self._context.copy())
-        self._tasks.add(task)
-        task.add_done_callback(partial(self._finish, reply, admitted))
+    def _refuse_late(self, request: _Request, cause: bytes) -> None:
+        self._reply(request.reply, OVERLOADED, b"it waited half of its timeout for " + cause)
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -155,25 +179,30 @@ class Service:
 
     def _reply(self, reply: Reply, kind: int, payload: bytes) -> None:
         self._produced += len(payload)
-        self._library.post(reply, kind, payload)
+        reply(kind, payload)
 
-    async def _run(self, sender: Endpoint, payload: bytes, admitted: list[bytes]) -> None:
-        response = await self._handler(sender, payload)
+    async def _run(self, request: _Request) -> bool:
+        """Run the handler, and return whether the request was answered."""
+        if self._now() >= request.deadline:
+            self._refuse_late(request, b"a busy event loop")
+            return True
+        response = await self._handler(request.sender, request.payload)
         if not isinstance(response, bytes):
             raise TypeError(f"expected bytes as the response, not {type(response).__name__}")
         if len(response) > PAYLOAD_LIMIT:
             raise ValueError(f"the response has {len(response)} bytes, and the limit is {PAYLOAD_LIMIT}")
-        if self._admit_response(len(response)):  # at once, because many handlers may end in one turn
-            admitted.append(response)
+        if is_admitted := self._admit_response(len(response)):  # at once: many handlers may end in one turn
+            request.reply(RESPONSE, response)
+        return is_admitted
 
-    def _finish(self, reply: Reply, admitted: list[bytes], task: asyncio.Task[None]) -> None:
+    def _finish(self, reply: Reply, task: asyncio.Task[bool]) -> None:
         self._tasks.discard(task)
-        if admitted:
-            self._library.post(reply, RESPONSE, admitted.pop())
-            return
+        self._start_waiting()
         if task.cancelled():
             kind, payload = FAILED, encode_reason("the handler was cancelled")
         elif (error := task.exception()) is None:
+            if task.result():
+                return
             self._library.post(self._dropped)
             kind, payload = FAILED, b"its response was dropped: too many bytes wait to be sent"
         elif isinstance(error, NotExecuted):

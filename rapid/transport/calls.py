@@ -40,7 +40,8 @@ class Calls:
     """Sends and serves the calls of one member. Thread-safe.
 
     A request is sent at most once. It crosses to the library's thread, which owns all connections, and from
-    there to the event loop of its service. Both crossings and the stream between them work in batches.
+    there to the event loop of its service. Both crossings and the stream between them work in batches. A
+    call to this member itself goes straight to the loop of its service.
 
     Args:
         transport: The member's transport, which is bound.
@@ -55,8 +56,9 @@ class Calls:
         self._view = view
         self._node_id = node_id
         self._library = Mailbox(transport.loop)
-        self._server = CallServer(transport, self._is_member)
-        self._links: dict[Endpoint, Link] = {}
+        self._server = CallServer(transport, self._library, self._is_member)
+        self._local = LocalLink(transport, self._server)
+        self._links: dict[Endpoint, RemoteLink] = {}
         self._ids = itertools.count(1)
         self._callers = threading.local()
         self._sweep: asyncio.TimerHandle | None = None
@@ -114,7 +116,7 @@ class Calls:
         timer = None if timeout is None else mailbox.loop.call_later(timeout, self._expire, call, timeout)
         try:
             # checked again after posting, because the library's loop stops with the last member
-            posted = not self._transport.closed and self._library.post(self._submit, call)
+            posted = not self._transport.closed and self._post(call)
             if (not posted or self._transport.closed) and call.take() is not None:
                 raise call.error(NotExecuted, "this member is closed")
             outcome = await call.future
@@ -130,6 +132,14 @@ class Calls:
             # a copy: this frame refers to the original, and that cycle would keep the payload in memory
             raise type(outcome)(*outcome.args)
         return outcome
+
+    def _post(self, call: Call) -> bool:
+        """Pass a call on to its link. Return False when the library's loop is closed."""
+        if call.to != self._transport.me:
+            return self._library.post(self._submit, call)
+        self._server.count("calls_sent")
+        self._local.submit(call)
+        return True
 
     def _caller_mailbox(self) -> Mailbox:
         loop = asyncio.get_running_loop()
@@ -165,14 +175,14 @@ class Calls:
         """Fail this member's calls in flight, and send the responses that are ready."""
         if self._sweep is not None:
             self._sweep.cancel()
-        for link in self._links.values():
+        for link in (self._local, *self._links.values()):
             link.end("this member was closed")
         self._links.clear()
         await self._server.close()
 
     def abandon(self) -> None:
         """Fail the calls in flight because the library's loop runs nothing anymore."""
-        for link in self._links.values():
+        for link in (self._local, *self._links.values()):
             Link.end(link, "this member has ended")  # to close its connection would take that loop
 
     def _is_member(self, endpoint: Endpoint, node_id: bytes) -> bool:
@@ -182,25 +192,23 @@ class Calls:
 
     def _submit(self, call: Call) -> None:
         if self._transport.closed:
-            call.mailbox.post(call.settle, call.error(NotExecuted, "this member is closed"))
+            call.settle(call.error(NotExecuted, "this member is closed"))
             return
-        self._transport.stats["calls_sent"] += 1
+        self._server.count("calls_sent")
         link, node_id = self._links.get(call.to), self._node_id()
         if link is not None and link.node_id != node_id:
             link.end("this member has rejoined with a new identity")
         if link is None and not self._make_room():
             reason = f"calls are in flight to {len(self._links)} members, which is the limit"
-            call.mailbox.post(call.settle, call.error(Overloaded, reason))
+            call.settle(call.error(Overloaded, reason))
             return
         if link is None or link.ended:
             link = self._links[call.to] = self._create_link(call.to, node_id, link)
         link.submit(call)
 
-    def _create_link(self, to: Endpoint, node_id: bytes, previous: Link | None) -> Link:
+    def _create_link(self, to: Endpoint, node_id: bytes, previous: Link | None) -> RemoteLink:
         if self._sweep is None:
             self._sweep = self._library.loop.call_later(IDLE_TIMEOUT, self._close_idle)
-        if to == self._transport.me:
-            return LocalLink(self._transport, node_id, self._server)
         not_before = 0.0 if previous is None else previous.last_used + RECONNECT_PAUSE
         return RemoteLink(self._transport, node_id, to, not_before)
 

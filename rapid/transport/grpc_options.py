@@ -27,12 +27,16 @@ SERVER_PING_TIMEOUT = 10.0
 """Seconds that the answer to that ping may take."""
 CALL_WINDOW = 2 * 1024 * 1024
 """Bytes that a peer may send on a stream before this member has read them. At 30 ms that is 66 MB/s."""
+CALL_FRAME = 1024 * 1024 + 4096
+"""The most bytes in a frame of calls: 1 MiB, and room for headers. Each frame costs a dozen wake-ups of
+threads, and reading a larger one would delay the protocol."""
 
 
 def server_options(settings: Settings, connections: int) -> Options:
     """Return the options of a server that accepts this many connections."""
     return [
-        *_common_options(settings, SERVER_KEEPALIVE, SERVER_PING_TIMEOUT),
+        # gRPC has one limit for all methods, so the streams of the protocol check their lower one themselves
+        *_common_options(max(settings.message_limit, CALL_FRAME), SERVER_KEEPALIVE, SERVER_PING_TIMEOUT),
         ("grpc.so_reuseport", 0),
         ("grpc.http2.lookahead_bytes", CALL_WINDOW),
         # a peer needs one stream, and may open the next while it is closing the last
@@ -48,8 +52,17 @@ def server_options(settings: Settings, connections: int) -> Options:
 
 def channel_options(settings: Settings, connect_timeout: float) -> Options:
     """Return the options of a channel to a peer."""
+    return _channel_options(settings.message_limit, connect_timeout)
+
+
+def call_channel_options(connect_timeout: float) -> Options:
+    """Return the options of a channel that carries calls."""
+    return [*_channel_options(CALL_FRAME, connect_timeout), ("grpc.http2.lookahead_bytes", CALL_WINDOW)]
+
+
+def _channel_options(frame_limit: int, connect_timeout: float) -> Options:
     return [
-        *_common_options(settings, KEEPALIVE, KEEPALIVE),
+        *_common_options(frame_limit, KEEPALIVE, KEEPALIVE),
         # each channel has its own connection, and connects at once, without the backoff of an earlier one
         ("grpc.use_local_subchannel_pool", 1),
         ("grpc.enable_http_proxy", 0),
@@ -62,16 +75,11 @@ def channel_options(settings: Settings, connect_timeout: float) -> Options:
     ]
 
 
-def call_channel_options(settings: Settings, connect_timeout: float) -> Options:
-    """Return the options of a channel that carries calls."""
-    return [*channel_options(settings, connect_timeout), ("grpc.http2.lookahead_bytes", CALL_WINDOW)]
-
-
-def _common_options(settings: Settings, keepalive: float, ping_timeout: float) -> Options:
+def _common_options(frame_limit: int, keepalive: float, ping_timeout: float) -> Options:
     return [
         ("grpc.enable_channelz", 0),
-        ("grpc.max_receive_message_length", RECEIVE_SLACK + settings.message_limit),
-        ("grpc.max_send_message_length", settings.message_limit),
+        ("grpc.max_receive_message_length", RECEIVE_SLACK + frame_limit),
+        ("grpc.max_send_message_length", frame_limit),
         # a fixed window bounds what gRPC buffers for each connection
         ("grpc.http2.bdp_probe", 0),
         ("grpc.keepalive_time_ms", _milliseconds(keepalive)),

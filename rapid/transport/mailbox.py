@@ -26,6 +26,11 @@ class Mailbox:
         # otherwise a whole batch would run with the context variables of its first sender
         self._context = Context()
 
+    @property
+    def is_here(self) -> bool:
+        """Whether the caller runs on the mailbox's loop."""
+        return asyncio._get_running_loop() is self.loop
+
     def post(self, function: Callable[[*Arguments], object], *arguments: *Arguments) -> bool:
         """Schedule a function that does not raise. Return False when the loop is closed."""
         if self.loop.is_closed():
@@ -34,7 +39,8 @@ class Mailbox:
         if not self._scheduled:
             self._scheduled = True
             try:
-                self.loop.call_soon_threadsafe(self._drain, context=self._context)
+                schedule = self.loop.call_soon if self.is_here else self.loop.call_soon_threadsafe
+                schedule(self._drain, context=self._context)
             except RuntimeError:  # the loop was closed meanwhile
                 return False
         return True

@@ -209,14 +209,14 @@ async def resolve(resolver: Resolver, host: str, seconds: float) -> tuple[str, .
     return addresses
 
 
-async def await_greeting(call: Any, seconds: float) -> bool:
-    """Return True once the peer has accepted a stream, or False once it has ended. Raises TimeoutError."""
+async def await_greeting(call: Any, seconds: float) -> tuple[Any, ...]:
+    """Return the peer's metadata once it has accepted a stream, or none if that ends. Raises TimeoutError."""
     async with asyncio.timeout(seconds):
-        if SERVER_METADATA[0] in tuple(await call.initial_metadata()):
-            return True
+        if SERVER_METADATA[0] in (greeting := tuple(await call.initial_metadata())):
+            return greeting
         # without a connection gRPC returns empty metadata first, and the status afterwards
         await call.code()
-        return False
+        return ()
 
 
 async def tcp_listens(addresses: Sequence[str], port: int) -> bool:

@@ -20,6 +20,8 @@ PERIOD = 2
 """Seconds between two ticks."""
 PAUSE = 0.02
 """Seconds between two calls of one member."""
+PADDING = {SHARDS[0]: b" " * 2_500_000}
+"""One shard's requests and responses take several frames, whose sizes differ between releases."""
 
 
 def record(kind, **fields):
@@ -39,8 +41,8 @@ class Counters:
 
     async def handle(self, shard, payload, token):
         self._counts[shard] += 1
-        record("handled", item=shard, count=self._counts[shard], caller=payload.decode())
-        return b"%d" % self._counts[shard]
+        record("handled", item=shard, count=self._counts[shard], caller=payload.decode().strip())
+        return b"%d" % self._counts[shard] + PADDING.get(shard, b"")
 
 
 async def report(tick, token):
@@ -52,7 +54,7 @@ async def call_until(ending, block):
         if ending.is_set():
             return
         try:
-            count = int(await block.call(shard, b"%d" % os.getpid(), timeout=60))
+            count = int(await block.call(shard, b"%d" % os.getpid() + PADDING.get(shard, b""), timeout=60))
             record("answered", item=shard, count=count)
         except rapid.CallError as error:
             record("failed", item=shard, text=repr(error))

@@ -7,6 +7,7 @@ import gc
 import os
 import subprocess
 import sys
+import threading
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Coroutine
@@ -16,13 +17,13 @@ from typing import Any
 
 import pytest
 
-from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, StateError
+from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, ServiceAbsent, StateError
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.messages import Restarted
 from rapid.runtime.loop_thread import loop_thread
 from rapid.settings import Settings
-from rapid.transport import call_client, call_service
-from rapid.transport.call_frames import NODE_ID, SENDER
+from rapid.transport import call_client, call_server, call_service
+from rapid.transport.call_frames import NODE_ID, SENDER, Inbox
 from rapid.transport.calls import PAYLOAD_LIMIT, Calls
 from rapid.transport.grpc_import import grpc
 from rapid.transport.streams import CALLS_METHOD
@@ -176,8 +177,9 @@ async def test_a_call_that_reaches_no_handler_is_not_executed(group: Group) -> N
     without.transport.calls = None
     await group.run(gone.transport.close())
     for peer, reason in ((stopped, "does not offer 'echo'"), (without, "serves no calls"), (gone, "refused")):
-        with pytest.raises(NotExecuted, match=reason):
+        with pytest.raises(NotExecuted, match=reason) as raised:
             await a.call(peer)
+        assert (raised.type is ServiceAbsent) == (peer is not gone)
     with pytest.raises(NotExecuted, match="this member is closed"):
         await gone.call(a)
     await until(lambda: a.stats["calls_not_executed"] == 3)
@@ -294,11 +296,13 @@ async def test_responses_that_are_ready_are_sent_before_a_member_closes(group: G
         (call_service, "RECEIVER_BYTES_LIMIT", 300_000),
     ],
 )
+@pytest.mark.parametrize("local", [False, True])
 async def test_a_full_service_refuses_calls_and_holds_up_nothing_else(
-    group: Group, monkeypatch: pytest.MonkeyPatch, module: object, limit: str, value: int
+    group: Group, monkeypatch: pytest.MonkeyPatch, module: object, limit: str, value: int, local: bool
 ) -> None:
     monkeypatch.setattr(module, limit, value)
-    a, b = await group.add(), await group.add()
+    a = await group.add()
+    b = a if local else await group.add()
 
     async def other(sender: Endpoint, payload: bytes) -> bytes:
         return b"other"
@@ -387,20 +391,65 @@ async def test_a_failed_call_is_freed_without_the_garbage_collector(group: Group
         gc.enable()
 
 
-async def test_a_higher_message_limit_gives_larger_frames(group: Group) -> None:
-    settings = Settings(message_limit=1 << 22)
-    a, b = await group.add(settings=settings), await group.add(settings=settings)
+@pytest.mark.parametrize(("is_old", "count"), [(False, 3), (True, 46)])
+async def test_frames_are_as_large_as_the_peer_reads_them(
+    group: Group, monkeypatch: pytest.MonkeyPatch, is_old: bool, count: int
+) -> None:
+    if is_old:  # neither end finds the other's mark, as with a member of 0.2.0
+        monkeypatch.setattr(call_server, "EXTENDED", ("rapid-other", "1"))
+    a, b = await group.add(), await group.add()
     await a.call(b)
-    stream, frames = next(iter(b.calls._server.streams)), list[bytes]()
-    receive = stream._receive
-
-    def record(frame: bytes) -> None:
-        frames.append(frame)
-        receive(frame)
-
-    stream._receive = record  # type: ignore[method-assign]
+    frames: Counter[object] = Counter()
+    unpack = Inbox.unpack
+    monkeypatch.setattr(Inbox, "unpack", lambda inbox, frame: frames.update([inbox]) or unpack(inbox, frame))
     assert await a.call(b, bytes(3_000_000)) == bytes(3_000_000)
-    assert len(frames) == 3
+    assert list(frames.values()) == [count, count]
+    with pytest.raises(ServiceAbsent):
+        await a.calls.request(b.me, "absent", b"", 30)
+
+
+async def test_a_handlers_own_words_do_not_make_its_service_absent(group: Group) -> None:
+    a, b = await group.add(), await group.add()
+
+    async def refuse(sender: Endpoint, payload: bytes) -> bytes:
+        raise ServiceAbsent("it does not offer tea")
+
+    b.calls.serve("refuse", refuse)
+    with pytest.raises(NotExecuted) as raised:
+        await a.calls.request(b.me, "refuse", b"", 30)
+    assert raised.type is NotExecuted
+
+
+async def test_a_local_call_needs_no_other_thread_and_is_counted(group: Group) -> None:
+    a, go_on = await group.add(), threading.Event()
+    group.loop.call_soon_threadsafe(go_on.wait, 30)
+    try:
+        assert await a.call(a, timeout=5) == b"x"
+    finally:
+        go_on.set()
+    assert (a.stats["calls_sent"], a.stats["calls_received"], a.held) == (1, 1, (0, 0))
+
+
+async def test_local_and_remote_callers_on_many_threads_share_one_budget(group: Group) -> None:
+    a, b = await group.add(), await group.add()
+
+    async def call(caller: Peer) -> None:
+        await asyncio.gather(*(caller.call(a) for _ in range(200)))
+
+    await asyncio.gather(call(a), call(b), *(asyncio.to_thread(asyncio.run, call(a)) for _ in range(3)))
+    assert (a.stats["calls_sent"], a.stats["calls_received"], a.held) == (800, 1000, (0, 0))
+
+
+async def test_a_local_call_fails_when_its_member_closes(group: Group) -> None:
+    a = await group.add()
+    a.gate.clear()
+    call = a.call(a)
+    await until(lambda: a.handled)
+    await group.run(a.transport.close())
+    with pytest.raises(OutcomeUnknown, match="was closed"):
+        await call
+    with pytest.raises(NotExecuted, match="is closed"):
+        await a.call(a)
 
 
 async def test_a_backlog_of_requests_lets_the_application_run(group: Group) -> None:
@@ -423,9 +472,9 @@ async def test_a_request_that_waited_half_its_timeout_is_refused(
     b = a if local else await group.add()
     call = a.call(b, timeout=40)
     await asyncio.sleep(0)
-    asyncio.run_coroutine_threadsafe(
-        until(lambda: b.calls._server.services[b"echo"]._application._queue), group.loop
-    ).result()
+    if not local:
+        waits = until(lambda: b.calls._server.services[b"echo"]._application._queue)
+        asyncio.run_coroutine_threadsafe(waits, group.loop).result()
     monkeypatch.setattr(b.calls._server.services[b"echo"], "_now", lambda: time.monotonic() + 21)
     with pytest.raises(Overloaded, match="waited"):
         await call

@@ -127,7 +127,7 @@ async def test_each_channel_has_its_own_connection_and_ignores_proxies(
 @on_library_loop
 async def test_a_channel_for_calls_has_a_large_window() -> None:
     async with peer() as a, peer() as b, relay(b.me) as link:
-        options = grpc_options.call_channel_options(Settings(), 5.0)
+        options = grpc_options.call_channel_options(5.0)
         async with a.transport.dial(link.at, [link.at.host], options) as channel:
             call = channel.stream_stream(METHOD)()
             await call.initial_metadata()

@@ -379,8 +379,8 @@ async def test_garbage_is_counted_and_the_server_goes_on() -> None:
         bad = pb.Frame(sender=sender, messages=[b"\xff", b""]).SerializeToString()
         assert await call(b.me, METHOD, bad) is grpc.StatusCode.OK
         assert await call(b.me, "/rapid.v1.Membership/Other", b"") is grpc.StatusCode.UNIMPLEMENTED
-        assert await call(b.me, METHOD, b"x" * 65_600) is grpc.StatusCode.INVALID_ARGUMENT
-        assert await call(b.me, METHOD, b"x" * 70_000) is grpc.StatusCode.RESOURCE_EXHAUSTED
+        assert await call(b.me, METHOD, b"x" * 70_000) is grpc.StatusCode.INVALID_ARGUMENT
+        assert await call(b.me, METHOD, b"x" * 1_100_000) is grpc.StatusCode.RESOURCE_EXHAUSTED
         assert b.stats["malformed:frame"] == 1
         assert b.stats["malformed:sender"] == 1
         assert b.stats["malformed:message"] == 2
