@@ -67,7 +67,7 @@ def test_a_group_shares_a_store_and_an_arrival_waits_until_the_exit_barrier(crea
 
 def test_a_lone_node_is_warned_and_times_out(create, caplog):
     lone = create(2, 3, join_timeout="500ms")
-    with pytest.raises(api.RendezvousTimeoutError, match="this node is joining"):
+    with pytest.raises(api.RendezvousTimeoutError, match="localhost|127.0.0.1"):
         lone.next_rendezvous()
     assert lone.shutdown()
     create(1, 2, bootstrap_expect="1").next_rendezvous()

@@ -20,11 +20,11 @@ def test_options_reach_the_member():
         "k": "12",
         "join_timeout": "2h",
     }
-    options = Options("job", "a:1, b,[::1],", 2, 8, conf)
+    options = Options("job", "a:1, b,[::1],", (2, 8), conf)
     assert options.seeds == [Endpoint("a", 1), Endpoint("b", 7400), Endpoint("::1", 7400)]
     settings = options.member["settings"]
     assert (settings.lease, settings.k, settings.probe_interval) == (60, 12, 5)
-    assert (options.join_timeout, options.member["votes"], options.member["cluster_name"]) == (
+    assert (settings.join_timeout, options.member["votes"], options.member["cluster_name"]) == (
         7200,
         False,
         "job",
@@ -38,12 +38,15 @@ def test_options_reach_the_member():
         ({"votes": "maybe"}, "votes: 'maybe': expected true or false"),
         ({"last_call_timeout": "soon"}, "last_call_timeout: 'soon': expected a number of seconds"),
         ({"tls_ca": "ca.pem"}, "tls: incomplete"),
+        ({"read_timeout": "inf"}, "read_timeout: 'inf': expected 0 or more, and less than a day"),
+        ({"k": "1.5"}, "k: '1.5'"),
+        ({"advertise": "a:1"}, "give listen as well"),
         ({"settings": "fast"}, "expected lan, wan or local"),
     ],
 )
 def test_an_invalid_option_is_named(conf, message):
     with pytest.raises(SettingsError, match=message):
-        Options("job", "a:1", 1, 1, conf)
+        Options("job", "a:1", (1, 1), conf)
 
 
 def test_the_entry_point_loads_nothing_of_the_library():

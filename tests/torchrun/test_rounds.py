@@ -24,15 +24,15 @@ class Job:
 
     def start(self, *numbers, **conf):
         for number in numbers:
-            options = Options("job", ",".join(self.endpoints), *self.limits, self.conf | conf)
+            options = Options("job", ",".join(self.endpoints), self.limits, self.conf | conf)
             self.network.spawn(self.hosts[number], self._run(number, options))
 
-    async def start_voters(self):
+    async def start_voters(self, hosts=None):
         async def vote(host):
             async with rapid.Cluster(host, seeds=self.endpoints, cluster_name="job"):
                 await asyncio.Event().wait()
 
-        for host in self.endpoints:
+        for host in hosts or self.endpoints:
             self.network.spawn(host, vote(host))
 
     async def _run(self, number, options):
@@ -42,12 +42,18 @@ class Job:
             if self.before_meeting:
                 await self.before_meeting(number, group)
             self.arrived[group.name].add(number)
-            while len(self.arrived[group.name]) < len(group.members):  # noqa: ASYNC110 - as a store does
+            while len(self.arrived[group.name]) < len(group.nodes):  # noqa: ASYNC110 - as a store does
                 await asyncio.sleep(0.01)
+
+        meetings = []
+
+        def start_meeting(group):
+            meetings.append(asyncio.create_task(meet(group)))
+            return meetings[-1]
 
         try:
             while number not in self.finished:
-                group = await rounds.join(lambda: 1, meet)
+                group, _ = await rounds.join(lambda: 1, start_meeting)
                 self.overlaps += [n for n, other in self.running.items() if other.name != group.name]
                 self.running[number] = group
                 self.names += [group.name] * (group.name not in self.names)
@@ -55,8 +61,10 @@ class Job:
                     await asyncio.sleep(0.1)
                 self.running.pop(number, None)
             outcome = "done"
-        except (ClosedError, TimeoutError) as error:
-            outcome = "not needed" if getattr(error, "stood_by", False) else type(error).__name__
+        except ClosedError:
+            outcome = "not needed" if rounds.stands_by else "closed"
+        except (TimeoutError, rapid.JoinError):
+            outcome = "timed out"
         await rounds.leave()
         self.ended[number] = outcome
 
@@ -69,7 +77,7 @@ class Job:
         """Return the nodes by rank, if exactly one whole group is running."""
         groups = self.running
         if len({g.name for g in groups.values()}) == 1 and all(
-            len(g.members) == len(groups) for g in groups.values()
+            len(g.nodes) == len(groups) for g in groups.values()
         ):
             assert sorted(group.rank for group in groups.values()) == list(range(len(groups)))
             return sorted(groups, key=lambda number: groups[number].rank)
@@ -168,9 +176,12 @@ async def test_a_closed_job_restarts_nothing_and_refuses_arrivals(network):
     await network.spawn(job.hosts[1], job.rounds[1].close())
     job.start(3)
     await network.until(lambda: job.ended, timeout=10)
-    assert job.ended == {3: "ClosedError"}
+    assert job.ended == {3: "not needed"}
     assert all(rounds.is_closed for rounds in job.rounds.values())
     assert (len(job.ranks()), len(job.names)) == (3, 1)
+    with pytest.raises(ClosedError):  # after a failure of its workers
+        await network.spawn(job.hosts[0], job.rounds[0].join(lambda: 1, None))
+    assert not job.rounds[0].stands_by
 
 
 @pytest.mark.parametrize("nodes", [(0,), (0, 1)])
@@ -181,7 +192,7 @@ async def test_too_few_nodes_time_out(network, nodes):
     await asyncio.sleep(59)
     assert not job.ended
     await network.until(lambda: len(job.ended) == len(nodes), timeout=10)
-    assert set(job.ended.values()) == {"TimeoutError"}
+    assert set(job.ended.values()) == {"timed out"}
 
 
 @virtual
@@ -224,6 +235,29 @@ async def test_permanent_voters_carry_a_job_through_the_loss_of_most_nodes(netwo
     await job.crash(3, 4, 5, silent=True)
     await job.until_running(6, within=30)
     assert len(job.names) == 2
+
+
+@virtual
+async def test_a_node_that_thaws_returns_as_the_last_rank(network):
+    job = Job(network, 2, 3)
+    job.start(0, 1, 2)
+    first, *others = await job.until_running(0, 1, 2)
+    network.suspend(job.hosts[first])
+    del job.running[first]
+    await job.until_running(*others)
+    network.resume(job.hosts[first])
+    assert await job.until_running(0, 1, 2, within=30) == [*others, first]
+    assert len(job.names) == 3
+
+
+@virtual
+async def test_two_nodes_survive_a_failure_beside_a_third_voter(network):
+    job = Job(network, 1, 2)
+    await job.start_voters(job.endpoints[2:])
+    job.start(0, 1)
+    first, second = await job.until_running(0, 1)
+    await job.crash(first, silent=True)
+    await job.until_running(second, within=10)
 
 
 @pytest.mark.verify
