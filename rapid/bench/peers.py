@@ -89,6 +89,7 @@ PEERS = (
     Peer("rapid-voters", __version__, module=("rapid.bench.embedded.agent",), gives_up=True, voters=5),
     Peer("rapid-release", "0.1.0", "release", gives_up=True),
     Peer("rapid-release-voters", "0.1.0", "release", gives_up=True, voters=5),
+    Peer("rapid-0.2.0", "0.2.0", "release-0.2.0", gives_up=True),
 )
 
 

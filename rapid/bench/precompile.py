@@ -13,5 +13,5 @@ if __name__ == "__main__":
     sys.dont_write_bytecode = False
     # a read-only installation keeps the bytecode that it has
     compileall.compile_dir(Path(__file__).parents[1], quiet=2)
-    for module in ("rapid.agent.service", "rapid.bench.embedded.agent"):
+    for module in ("rapid.agent.service", "rapid.runtime.member_run", "rapid.bench.embedded.agent"):
         import_module(module)

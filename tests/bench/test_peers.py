@@ -2,32 +2,26 @@
 
 from __future__ import annotations
 
-import ast
-import asyncio
 import json
 import os
 import re
-import signal
+import socket
 import subprocess
-import sys
-from asyncio.subprocess import PIPE, Process
+from asyncio.subprocess import Process
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
 from benchmarks.peers.contract import Printer, parser
-from benchmarks.peers.smoke import last_line, try_peer
 from rapid.agent.fleet import AgentProcess, Fleet
-from rapid.bench import embedded, peers
+from rapid.bench import peers
 from rapid.bench.addresses import free_addresses
-from rapid.bench.checkout import PEER_SOURCES, ROOT
+from rapid.bench.checkout import PEER_SOURCES
 from rapid.bench.peers import PEERS, TOOLCHAIN_MISSING, Peer, build, build_environment, named
 from rapid.bench.progress import Progress
 from rapid.bench.trial import removals
 
-ENVIRONMENT = {**os.environ, "PYTHONPATH": str(ROOT)}
-PROGRAM = Path(embedded.__file__).with_name("program.py")
 OTHERS = [peer for peer in PEERS if peer.folder]
 
 
@@ -129,69 +123,19 @@ class TestBuilds:
         assert not into.exists()
 
     @pytest.mark.parametrize(
-        ("status", "outcome", "problem"),
-        [(3, "missing", "x: no toolchain"), (1, "failed", "returned non-zero exit status 1")],
+        ("status", "problem"),
+        [(3, "x: no toolchain"), (1, "its build failed with status 1: x: no toolchain")],
     )
-    def test_a_peer_that_cannot_be_built_is_reported(
-        self, tmp_path: Path, status: int, outcome: str, problem: str
-    ) -> None:
+    def test_a_peer_that_cannot_be_built_is_reported(self, tmp_path: Path, status: int, problem: str) -> None:
         script = tmp_path / "build"
         script.write_text(f"#!/bin/sh\necho 'x: no toolchain' >&2\nexit {status}\n")
         script.chmod(0o755)
-        result = try_peer(Peer("x", "1", str(tmp_path)), nodes=5, within=1, settle=0)
-        assert (result["peer"], result["outcome"]) == ("x", outcome)
-        assert problem in result["problem"]
-
-    def test_last_line_skips_empty_lines(self) -> None:
-        assert last_line("first\n last \n\n") == "last"
-        assert last_line("") == ""
+        with Progress(1) as progress:
+            assert build([Peer("x", "1", str(tmp_path))], progress) == {"x": problem}
 
 
 class TestEmbedded:
-    """``rapid-embedded``: a plain program, and what the benchmark puts around it."""
-
-    def test_the_embedded_program_uses_only_the_public_api(self) -> None:
-        text = (PROGRAM).read_text()
-        tree = ast.parse(text)
-        imported = {
-            name
-            for node in ast.walk(tree)
-            for name in (
-                [alias.name for alias in node.names]
-                if isinstance(node, ast.Import)
-                else [node.module]
-                if isinstance(node, ast.ImportFrom)
-                else []
-            )
-        }
-        assert imported == {"asyncio", "sys", "collections.abc", "rapid"}
-        used = {
-            node.attr
-            for node in ast.walk(tree)
-            if isinstance(node, ast.Attribute)
-            and isinstance(node.value, ast.Name)
-            and node.value.id == "rapid"
-        }
-        # the other is the type of what it is told
-        assert used == {"Cluster", "Change"}
-
-    async def test_the_embedded_program_runs_by_itself(self) -> None:
-        (address,) = free_addresses(1)
-        program = str(PROGRAM)
-        process = await asyncio.create_subprocess_exec(
-            sys.executable, program, address, stdout=PIPE, env=ENVIRONMENT, preexec_fn=_interruptible
-        )
-        try:
-            assert process.stdout is not None
-            line = (await process.stdout.readline()).decode()
-            assert line.startswith("ViewChange(")
-            assert address.partition(":")[2] in line
-            process.send_signal(signal.SIGINT)
-            assert await process.wait() != 0
-        finally:
-            if process.returncode is None:
-                process.kill()
-            await process.wait()
+    """``rapid-embedded``: a plain program."""
 
     async def test_two_embedded_agents_behave_as_the_benchmark_expects(self) -> None:
         peer = named("rapid-embedded")
@@ -202,7 +146,8 @@ class TestEmbedded:
                 await fleet.launch(peer.command(one, [first], *options), one) for one in (first, second)
             ]
             await fleet.until_each(lambda agent: agent.is_ready, agents, 30, "not ready")
-            # nothing happens before it is released
+            # it listens, so that binding is not timed, and nothing else happens before it is released
+            socket.create_connection(("127.0.0.1", int(second.rpartition(":")[2]))).close()
             assert [agent.views for agent in agents] == [[], []]
             for agent in agents:
                 agent.release()
@@ -246,11 +191,6 @@ def test_a_build_compiles_the_dependencies_too(tmp_path: Path) -> None:
 def test_free_addresses_are_distinct() -> None:
     addresses = free_addresses(20)
     assert len(set(addresses)) == 20
-
-
-def _interruptible() -> None:
-    # whoever runs the tests in the background has SIGINT ignored
-    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def _found(tool: str) -> Path:

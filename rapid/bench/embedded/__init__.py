@@ -1,1 +1,1 @@
-"""The peer ``rapid-embedded``: a plain program on the public API, and its adapter for the harness."""
+"""The peer ``rapid-embedded``: a plain program on the public API."""

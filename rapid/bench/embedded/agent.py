@@ -1,4 +1,4 @@
-"""Runs program.py with the options and output that the harness expects of a peer."""
+"""A plain program, without tuning, with the options and output that the harness expects of a peer."""
 
 from __future__ import annotations
 
@@ -10,13 +10,9 @@ import signal
 import sys
 import threading
 import time
-from functools import partial
 
-# start() imports the last two lazily, and import time must not count as join time
 import rapid
-import rapid.discovery
-import rapid.runtime.member_run
-from rapid.bench.embedded import program
+import rapid.discovery  # start() imports it lazily, and import time must not count as join time
 
 
 def main() -> None:
@@ -26,17 +22,15 @@ def main() -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     settings = rapid.Settings.lan(join_timeout=options.join_timeout)
-    # the only changes to the program: it may have no vote, and it tries to join while the harness waits
-    vars(rapid)["Cluster"] = partial(rapid.Cluster, settings=settings, votes=not options.no_vote)
-    print_view = partial(_print_view, with_members=not options.no_members)
+    cluster = rapid.Cluster(options.listen, seeds=options.seed, votes=not options.no_vote, settings=settings)
     try:
-        # the program binds its port later, so binding counts as join time
+        asyncio.run(cluster.bind())  # before the clock starts, as the other libraries do
         _print_event("listening")
         if options.wait and not sys.stdin.readline():
             sys.exit("standard input ended before the line that starts the join")
         if options.exit_with_stdin:
             threading.Thread(target=_exit_at_end_of_input, name="standard input", daemon=True).start()
-        asyncio.run(program.main(options.listen, *options.seed, use=print_view))
+        asyncio.run(_follow(cluster, with_members=not options.no_members))
     except KeyboardInterrupt:
         pass
 
@@ -53,10 +47,13 @@ def _parse_options() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def _print_view(change: rapid.Change, *, with_members: bool) -> None:
-    if isinstance(change, rapid.ViewChange | rapid.ViewGap):
-        members = sorted(str(member.endpoint) for member in change.view.members)
-        _print_event("view", size=len(members), **{"members": members} if with_members else {})
+async def _follow(cluster: rapid.Cluster, *, with_members: bool) -> None:
+    async with cluster:
+        async for change in cluster.changes():
+            if isinstance(change, rapid.ViewChange | rapid.ViewGap):
+                view = change.view
+                listed = {"members": sorted(map(str, view.endpoints))} if with_members else {}
+                _print_event("view", size=view.size, **listed)
 
 
 def _print_event(event: str, **fields: object) -> None:
