@@ -90,8 +90,8 @@ class BulkJoin:
         self._settle(now)
         return True
 
-    def hold(self, joiner: Member, now: float) -> None:
-        """Hold a joiner that a lone member has probed as its only observer."""
+    def batch(self, joiner: Member, now: float) -> None:
+        """Batch a joiner that a lone member has probed as its only observer."""
         self._intake.add(joiner, now)
         self._settle(now)
 
@@ -152,7 +152,7 @@ class BulkJoin:
         if sponsor is not None:
             sponsor.wake(now)
         if now >= self._intake.due:
-            assert self._epoch is not None, "only a member holds joiners"
+            assert self._epoch is not None, "only a member batches joiners"
             self._epoch.admit(self._intake.take(), now)
         self._settle(now)
 

@@ -1,4 +1,4 @@
-"""Holds verified joiners while more keep arriving, so that one view admits them all."""
+"""Batches verified joiners while more keep arriving, so that one view admits them all."""
 
 from __future__ import annotations
 
@@ -9,10 +9,12 @@ from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.admission.crowd import LIMIT
 from rapid.settings import Settings
 
-PATIENCE = 3
+STRETCH = 3
 """Multiplies the batching times, because one large view change costs far less than several."""
+INTERRUPTIONS = 3
+"""So many view changes in a row may interrupt a batch before the next one is cut short."""
 JOINERS_PER_DELAY = 50
-"""So many joiners extend the longest hold by one ``batch_max_delay``. A slower stream enters in parts."""
+"""So many joiners extend the longest wait by one ``batch_max_delay``. A slower stream enters in parts."""
 JOINERS_PER_WINDOW = 1000
 """So many joiners extend the wait for the next by one ``batch_idle_window``: seeds fall behind unevenly."""
 
@@ -20,9 +22,9 @@ JOINERS_PER_WINDOW = 1000
 class Intake:
     """The joiners that the next cut will admit. ``due`` is the time to :meth:`take` them.
 
-    The hold ends when no joiner has arrived for a moment. That moment is longer while a joiner has asked but
-    is not verified yet. After ``PATIENCE`` view changes in a row have interrupted a hold, the next one lasts
-    ``batch_max_delay`` at most, so that other changes cannot starve the joiners.
+    The batch ends when no joiner has arrived for a moment. That moment is longer while a joiner has asked but
+    is not verified yet. After ``INTERRUPTIONS``, the next batch waits ``batch_max_delay`` at most,
+    so that other changes cannot starve the joiners.
     """
 
     def __init__(self, settings: Settings, lag: TimerLag) -> None:
@@ -46,7 +48,7 @@ class Intake:
             self._reschedule(now)
 
     def add(self, joiner: Member, now: float) -> None:
-        """Hold a verified joiner."""
+        """Add a verified joiner to the batch."""
         if self._joiners.get(joiner.endpoint) != joiner:
             self._began = min(self._began, now)
             self._joiners[joiner.endpoint] = joiner
@@ -54,12 +56,12 @@ class Intake:
             self._reschedule(now)
 
     def discard(self, joiner: Endpoint) -> bool:
-        """Forget a joiner, and return whether it was held."""
+        """Forget a joiner, and return whether it was in the batch."""
         self._expected.discard(joiner)
         return self._joiners.pop(joiner, None) is not None
 
     def take(self) -> list[Member]:
-        """Return the joiners, and end the hold."""
+        """Return the joiners, and end the batch."""
         joiners = list(self._joiners.values())
         self._clear()
         self._interruptions = 0
@@ -81,6 +83,6 @@ class Intake:
         if count == 1:
             quiet = settings.join_idle_window
         else:
-            quiet = self.quiet_time(count, now) * (PATIENCE if self._expected else 0.5)
-        delays = PATIENCE + count / JOINERS_PER_DELAY if self._interruptions < PATIENCE else 1
+            quiet = self.quiet_time(count, now) * (STRETCH if self._expected else 0.5)
+        delays = STRETCH + count / JOINERS_PER_DELAY if self._interruptions < INTERRUPTIONS else 1
         self.due = min(now + quiet, self._began + delays * (settings.batch_max_delay + self._lag.at(now)))

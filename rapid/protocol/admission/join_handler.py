@@ -315,7 +315,7 @@ class JoinHandler:
             return
         rings = self._rings_of(joiner.member, epoch.configuration)
         if epoch.configuration.is_single:
-            self.bulk.hold(joiner.member, now)
+            self.bulk.batch(joiner.member, now)
         elif rings:
             epoch.alert(joiner.member, Status.UP, rings, now)
             if self._joiner_probes.expects_more:

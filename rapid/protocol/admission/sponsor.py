@@ -64,7 +64,8 @@ class Sponsor:
             self._context.outbox.answer(token, joiner.endpoint, message)
         for root in self.cohort.take_roots(HEIGHT):
             self._probe(root, now)
-        self._roots_at = now + self._context.settings.batch_idle_window / 2
+        # a seed that is idle for a moment has time to probe, and the intake waits for stragglers anyway
+        self._roots_at = now + self._context.settings.join_idle_window
         return True
 
     def adopt(self, joiners: Sequence[Member], now: float) -> None:

@@ -154,7 +154,7 @@ def test_the_collector_admits_its_wards_and_those_of_other_members_together():
 
 def test_a_lone_member_holds_a_joiner_that_it_has_probed_itself():
     process = Process(LAST)
-    process.bulk.hold(joiner(0), 1.0)
+    process.bulk.batch(joiner(0), 1.0)
     process.run()
     assert process.admitted == [([joiner(0)], 1.0 + Settings.lan().join_idle_window)]
 

@@ -8,7 +8,7 @@ import pytest
 
 from rapid.detection.timer_lag import TimerLag
 from rapid.protocol.admission import intake as intakes
-from rapid.protocol.admission.intake import PATIENCE, Intake
+from rapid.protocol.admission.intake import INTERRUPTIONS, Intake
 from rapid.settings import Settings
 
 from .joiners import joiner
@@ -64,13 +64,13 @@ def test_a_seed_that_lags_holds_a_stream_longer():
 
 def test_view_changes_cannot_starve_the_joiners():
     intake = new_intake()
-    for _ in range(PATIENCE):
+    for _ in range(INTERRUPTIONS):
         intake.interrupt()  # nobody was held
         assert stream(intake, 0.25) > 1.5
         intake.interrupt()
     assert stream(intake, 0.25) == 0.5
     intake.take()
-    for _ in range(PATIENCE):
+    for _ in range(INTERRUPTIONS):
         assert stream(intake, 0.25) > 1.5
         intake.interrupt()
 

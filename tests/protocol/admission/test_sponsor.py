@@ -47,7 +47,7 @@ class Seed:
 def test_only_the_root_is_probed_and_its_report_verifies_the_others():
     seed, wards = Seed(WARDS + 1), tuple(map(joiner, range(WARDS)))
     assert seed.drain() == [Reply(f"to {WARDS}", Joiners(ME, CLUSTER, 7, wards, False, False))]
-    assert (seed.stats["joiners_delegated"], seed.sponsor.due) == (WARDS, 1.05)
+    assert (seed.stats["joiners_delegated"], seed.sponsor.due) == (WARDS, 1.02)
     seed.sponsor.wake(1.05)
     assert seed.probed() == [WARDS]
     seed.report(WARDS, wards)
@@ -66,7 +66,7 @@ def test_the_root_of_a_complete_tree_is_probed_at_once():
 def test_a_repeated_request_only_renews_the_connection():
     seed = Seed(1)
     assert not seed.sponsor.enlist(joiner(0), "again", 1.01)
-    assert (seed.sponsor.cohort.find(joiner(0)).token, seed.sponsor.due) == ("again", 1.05)
+    assert (seed.sponsor.cohort.find(joiner(0)).token, seed.sponsor.due) == ("again", 1.02)
 
 
 def test_a_report_may_bring_new_joiners_but_not_other_processes_or_its_sender():
