@@ -193,7 +193,7 @@ def test_a_joiner_rejects_a_snapshot_too_far_ahead() -> None:
 def test_a_joiner_ignores_a_join_reply_that_it_did_not_request() -> None:
     net = Net()
     joiner = net.add(1, 9)  # nobody is there
-    attempt = joiner._parts.state.attempt._attempt if joiner._parts.state.attempt is not None else 0
+    attempt = joiner._parts.state.attempt._asking.attempt if joiner._parts.state.attempt is not None else 0
     welcome = JoinReply(EVIL, JoinStatus.SAFE_TO_JOIN, NEW, 3, (EVIL,) * 10, "", ME, attempt + 50)
     joiner.receive(welcome, net.now)
     assert joiner.stats["rejected:unrequested_reply"] == 1
@@ -206,7 +206,14 @@ def test_a_joiner_accepts_a_snapshot_from_an_observer_that_a_seed_named() -> Non
     joiner = net.add(1, 9)
     assert joiner._parts.state.attempt is not None
     welcome = JoinReply(
-        at(9), JoinStatus.SAFE_TO_JOIN, NEW, 3, (FRIEND,) * 10, "", ME, joiner._parts.state.attempt._attempt
+        at(9),
+        JoinStatus.SAFE_TO_JOIN,
+        NEW,
+        3,
+        (FRIEND,) * 10,
+        "",
+        ME,
+        joiner._parts.state.attempt._asking.attempt,
     )
     joiner.receive(welcome, net.now)
     snapshot = Snapshot(FRIEND, Configuration.of(NEW, 4, [joiner.member, Member(FRIEND, ME)], 10))

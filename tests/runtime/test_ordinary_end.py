@@ -428,7 +428,7 @@ async def test_a_start_that_was_let_in_without_learning_of_it_leaves(
     def receive(node: Node, message: Message, now: float, reply_to: Hashable | None = None) -> None:
         answer = isinstance(message, Admitted | Snapshot | Decided | GossipBatch)
         attempt = node._parts.state.attempt
-        if not (answer and attempt is not None and attempt._withdrawn_until is None):
+        if not (answer and attempt is not None and not attempt.has_given_up):
             real(node, message, now, reply_to)
 
     monkeypatch.setattr(Node, "receive", receive)

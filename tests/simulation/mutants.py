@@ -423,7 +423,7 @@ def admission_to_a_replaced_cluster_counts(plant: pytest.MonkeyPatch) -> None:
 
     def on_join_reply(parts: Parts, state: Rejoining, reply: JoinReply, token: object, now: float) -> None:
         if (attempt := state.attempt) is not None:
-            attempt._observed_until = -inf
+            attempt._phase = attempt._asking
             transitions.follow_attempt(parts, attempt, attempt.replied(reply, now), now)
 
     plant.setitem(STEPS[Rejoining].handlers, JoinReply, on_join_reply)

@@ -17,7 +17,7 @@ from rapid.protocol.admission.sponsor import Sponsor
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.join.join_attempt import JoinAttempt
-from rapid.protocol.join.patience import longest_wait
+from rapid.protocol.join.timeouts import longest_wait
 from rapid.protocol.messages import Joiners, JoinRequest, ObserveRequest, Snapshot
 
 AT_ONCE = 128

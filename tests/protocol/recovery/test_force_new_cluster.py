@@ -299,7 +299,7 @@ def test_a_rejoining_member_keeps_its_id_when_a_seed_answers_for_the_old_cluster
     stage.keep = lambda source, to, message: not isinstance(message, Snapshot | Admitted)
     assert stage.until(lambda: stage.told(joiner, Evicted) and at(3) in view(nodes[1]), 30.0)
     assert joiner._parts.state.attempt is not None
-    attempt = joiner._parts.state.attempt._attempt
+    attempt = joiner._parts.state.attempt._asking.attempt
     before = joiner.node_id
     welcome = JoinReply(
         at(0),

@@ -19,7 +19,7 @@ def longest_wait(settings: Settings) -> float:
     return LONGEST * settings.join_attempt_timeout
 
 
-class Patience:
+class Timeouts:
     """Backs off from silent seeds, and follows the crowd that a seed reports."""
 
     def __init__(self, settings: Settings) -> None:
