@@ -2,43 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from math import inf
 
-from rapid.detection.alert import Alert, Status
+from rapid.detection.alert import Alert
+from rapid.detection.alert_rules import WITNESSES, allowed_rings, find_problem, observers_by_ring
+from rapid.detection.proposal import build_cut
 from rapid.detection.subject_reports import (
-    LEAVING,
     UNREACHABLE,
     UP,
     UPDATED,
-    WITHDRAWN,
     Process,
     SubjectReports,
     process_of,
-    ring_bits,
     rings_by_observer,
     update_of,
 )
 from rapid.overlay import memory_size
 from rapid.overlay.agreed_values import Value
-from rapid.overlay.configuration import Configuration, have_packed_offers
-from rapid.overlay.cut import Cut, Removal, described
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.cut import Cut
 from rapid.overlay.member import (
-    LEVEL_0_1,
-    LEVEL_0_2,
-    LEVEL_0_3,
     Endpoint,
     Member,
-    level_of,
 )
-from rapid.overlay.steps import Computation, Work, portions
+from rapid.overlay.steps import Computation
 
 JOINERS_LIMIT = 32 * 1024 * 1024
 """The memory budget for joiners' reports, in bytes: 16,000 joiners, or 10,000 with 1 kB of metadata each."""
-REVISIONS_LIMIT = 1024
-"""The bound on UNREACHABLE revisions: how often a voter may lose and regain a member in one view."""
-WITNESSES = 32
-"""The maximum number of voters that probe reported members; an alert's bitmap has this many bits."""
 
 
 class CutDetector:
@@ -125,49 +115,13 @@ class CutDetector:
         rings, observer = alert.rings, alert.observer
         if not rings or reports.new_rings(alert):
             return False
-        return observer is None or not rings & ~self._allowed_rings(reports.ring_observers, alert, observer)
+        return observer is None or not rings & ~allowed_rings(
+            self._configuration, reports.ring_observers, alert, observer
+        )
 
     def problem(self, alert: Alert) -> str | None:
         """Validate an alert. Return the counter name of the reason to reject it, or None."""
-        configuration, subject = self._configuration, alert.subject
-        if alert.observer is not None and configuration.participant(alert.observer) is None:
-            return "of_non_member"
-        member = configuration.member(subject.endpoint)
-        same = member is not None and member.node_id == subject.node_id
-        up = alert.status is UP
-        reports = self._subjects.get(process_of(alert))
-        if up and same:
-            return "joiner_is_member"
-        releases = (
-            alert.status is LEAVING and configuration.level >= LEVEL_0_3 and configuration.has_seat(subject)
-        )
-        if not (up or same or releases):
-            return "about_non_member"
-        if alert.status is UNREACHABLE:
-            if alert.revision >= REVISIONS_LIMIT:
-                return "with_too_many_revisions"
-        elif (alert.status is WITHDRAWN) is not bool(alert.revision % 2):
-            return "revision_mismatch"
-        elif alert.revision and alert.status not in (Status.DOWN, WITHDRAWN):
-            return "not_withdrawable"
-        if alert.status is UPDATED and subject == member and configuration.level < LEVEL_0_2:
-            return "update_without_change"
-        adds = up or alert.status is UPDATED
-        if adds and reports is None and memory_size.of_joiner(subject) > self._room:
-            return "too_many_joiners"
-        if alert.observer is None:
-            places = (
-                min(configuration.voter_count, WITNESSES) if alert.status is UNREACHABLE else configuration.k
-            )
-            held = (1 << places) - 1
-        else:
-            ring_observers = (
-                reports.ring_observers if reports is not None else self._ring_observers(subject.endpoint, up)
-            )
-            held = self._allowed_rings(ring_observers, alert, alert.observer)
-        if not alert.rings or alert.rings & ~held:
-            return "not_an_observer"
-        return None
+        return find_problem(self._configuration, alert, self._subjects.get(process_of(alert)), self._room)
 
     def add(self, alert: Alert) -> Alert | None:
         """Record a valid alert, and return the part of it that was new, or None.
@@ -185,7 +139,7 @@ class CutDetector:
             if status is UP:
                 self._joiners[subject.endpoint] = None
             reports = self._subjects[process] = SubjectReports(
-                subject, status, self._ring_observers(subject.endpoint, status is UP)
+                subject, status, observers_by_ring(self._configuration, subject.endpoint, status is UP)
             )
             if status is UPDATED:
                 self._updates[process] = None
@@ -211,26 +165,6 @@ class CutDetector:
         """Record an applicable write. It needs no observers, so it is stable at once."""
         self.writes[write] = None
         self._changed = True
-
-    def split_by_observer(self, alert: Alert) -> list[Alert]:
-        """Split a valid alert that combines several observers' reports into one alert for each observer."""
-        if alert.observer is not None:
-            return [alert]
-        if alert.status is UNREACHABLE:
-            voters = enumerate(self._configuration.voters)
-            return [
-                alert._replace(observer=voter, rings=1 << index)
-                for index, voter in voters
-                if alert.rings >> index & 1
-            ]
-        ring_observers = self._ring_observers(alert.subject.endpoint, alert.status is UP)
-        parts = (
-            (ring_observer, ring_bits(ring_observers, ring_observer) & alert.rings)
-            for ring_observer in dict.fromkeys(ring_observers)
-        )
-        return [
-            alert._replace(observer=ring_observer, rings=rings) for ring_observer, rings in parts if rings
-        ]
 
     def rings_reported(self, process: Process) -> int:
         """Return the bitmap of the rings on which this process is reported, implicit reports included."""
@@ -413,51 +347,16 @@ class CutDetector:
                 if (is_blocked and not self.is_hurried) or not (ready or self.writes):
                     self._proposal = None
                     break
-                self._building = Computation(self._build_proposal(ready))
+                subjects = list(map(self._subjects.__getitem__, ready))
+                self._building = Computation(
+                    build_cut(self._configuration, subjects, self.writes, self.reported, self._max_failures)
+                )
             if not self._building.advance():
                 return None
             self._proposal, self._building = self._building.result, None
             if self._proposal is not None:
                 break
         return self._proposal
-
-    def _build_proposal(self, ready: Iterable[Process]) -> Work[Cut | None]:
-        """Build the cut from these subjects and the writes. Only the first step reads the reports."""
-        subjects = list(map(self._subjects.__getitem__, ready))
-        writes, doubtful = self._configuration.values.select(self.writes), self.reported
-        removed = [
-            Removal(t.subject.endpoint, t.subject.node_id, 2 * t.leaving.bit_count() > t.rings.bit_count())
-            for t in subjects
-            if t.removes
-        ]
-        if self._configuration.voters_failed(removed) > self._max_failures:
-            return Cut.of()
-        freed = {removal.endpoint for removal in removed}
-        joined: dict[Endpoint, Member] = {}
-        updated: dict[Endpoint, Member] = {}
-        for portion in portions(subjects):
-            for reports in portion:
-                subject = reports.subject
-                is_held = subject.endpoint in self._configuration and subject.endpoint not in freed
-                if reports.change is UPDATED and is_held:
-                    _choose(updated, subject)
-                elif reports.change is UP and not is_held:
-                    _choose(joined, subject)
-            yield 2 * len(portion)
-        if not all(member.votes for member in (*joined.values(), *updated.values())):
-            # an older joiner would count the votes of non-voters; leave it out, and its retry is refused
-            joined = {at: one for at, one in joined.items() if level_of(one) >= LEVEL_0_1}
-        if writes or self._configuration.values:
-            joined = {at: one for at, one in joined.items() if level_of(one) >= LEVEL_0_2}
-        older = [at for at, one in joined.items() if level_of(one) < LEVEL_0_3]
-        if older and (self._configuration.has_packed_offers or have_packed_offers(updated.values())):
-            for at in older:  # it could not read the view
-                del joined[at]
-        if not (removed or joined or updated or writes):
-            return None
-        cut = yield from Cut.in_steps(removed, joined.values(), updated.values(), writes)
-        yield 2 * cut.size  # for the caller, who validates and stores the cut
-        return self._configuration.with_voter(self._configuration.with_quorum(cut), doubtful)
 
     def _is_blocked(self) -> bool:
         """Return whether an unstable subject blocks the proposal.
@@ -503,25 +402,6 @@ class CutDetector:
             if rings & held and reported.get(ring_observer, 0) < count:
                 trusted |= rings & held
         return trusted.bit_count() >= self._l
-
-    def _ring_observers(self, endpoint: Endpoint, up: bool) -> tuple[Endpoint, ...]:
-        """Return the observer of this subject on each ring."""
-        return self._configuration.subjects(endpoint) if up else self._configuration.observers(endpoint)
-
-    def _allowed_rings(self, ring_observers: tuple[Endpoint, ...], alert: Alert, observer: Endpoint) -> int:
-        """Return the bitmap of the rings on which this observer may report the subject.
-
-        If only some members vote, leaves and updates go directly to the voters, and any voter reports them on
-        all rings. The same holds for a voter that returns to the view from its seat.
-        """
-        if alert.status is UNREACHABLE:
-            index = self._configuration.voter_index(observer)
-            return 0 if index is None or index >= WITNESSES else 1 << index
-        returns = alert.status is UP and self._configuration.has_seat(alert.subject)
-        self_requested = returns or alert.status is LEAVING or alert.status is UPDATED
-        if self_requested and self._configuration.asks_voters and self._configuration.votes(observer):
-            return (1 << self._configuration.k) - 1
-        return ring_bits(ring_observers, observer)
 
     def _key_of(self, reports: SubjectReports) -> Process:
         subject = reports.subject
@@ -577,10 +457,3 @@ class CutDetector:
             if inferred != reports.inferred or reports.suppressed:
                 reports.inferred = inferred
                 self._classify(process, reports)
-
-
-def _choose(chosen: dict[Endpoint, Member], subject: Member) -> None:
-    """Keep the lowest subject for each endpoint, so that all members choose the same one."""
-    other = chosen.get(subject.endpoint)
-    if other is None or (subject.node_id, described(subject)) < (other.node_id, described(other)):
-        chosen[subject.endpoint] = subject

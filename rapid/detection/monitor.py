@@ -11,12 +11,13 @@ from typing import NamedTuple
 
 from rapid.detection.alert import AlertReason
 from rapid.detection.backoff import backoff
-from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
+from rapid.detection.edge import IDLE, PROBED, PROBED_TWICE, Edge
+from rapid.detection.failure_detector import FailureDetectorFactory
 from rapid.detection.link_quality import LinkQuality
 from rapid.detection.subject_reports import ring_bits
 from rapid.detection.timer_lag import TIMEOUT_PER_LAG, TimerLag
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import Endpoint, Member, NodeId, may_resume
+from rapid.overlay.member import Endpoint, NodeId, may_resume
 from rapid.settings import Settings
 
 LAG_PER_SKIPPED_PROBE = 0.05
@@ -26,8 +27,6 @@ MAX_SKIPPED_PROBES = 3
 STABLE_AFTER = 4
 """Consecutive answers after which a subject is probed in every other interval. Without this, an idle cluster
 sends two thirds more messages."""
-INITIAL_MISSES_ALLOWED = 3
-"""Unanswered probes of a new subject that do not count: on a busy machine it takes long to connect."""
 BACKOFF_AFTER = 2
 """The probes of a faulty, silent subject that keep the usual pace, so that a short outage ends promptly."""
 LONGEST_PAUSE = 3
@@ -42,82 +41,6 @@ delay the view for the other members."""
 TIMEOUT_PER_MEMBER = 0.01
 """Seconds of ``probe_timeout`` for each member that shares a tick. A group that runs on one machine must
 finish its burst of probes well within the timeout."""
-IDLE, PROBED, PROBED_TWICE = range(3)
-"""The phases of an edge: no probe in flight, the probe sent once, the probe resent."""
-
-
-class Edge:
-    """One subject, and the rings on which this member observes it."""
-
-    __slots__ = (
-        "acked",
-        "at",
-        "failed_by",
-        "misses_allowed",
-        "failure_detector",
-        "late",
-        "outcomes",
-        "passed",
-        "phase",
-        "deferred",
-        "repeats",
-        "replaced",
-        "rings",
-        "sent_at",
-        "sequence",
-        "streak",
-        "subject",
-        "unanswered",
-    )
-
-    def __init__(self, subject: Member, rings: int, failure_detector: FailureDetector, at: float) -> None:
-        self.subject = subject
-        self.rings = rings
-        self.failure_detector = failure_detector
-        self.at = at
-        self.phase = IDLE
-        self.sent_at = -inf
-        self.sequence = 0
-        self.unanswered: dict[int, float] = {}
-        """When the latest probes without an answer were sent, by their numbers."""
-        self.late = 0.0
-        """By how many seconds the last answer missed the time to resend its probe."""
-        self.outcomes = 0
-        self.streak = 0
-        """The number of consecutive successful probes."""
-        self.repeats = 0
-        """The number of consecutive probes that the subject has missed silently since it became faulty."""
-        self.misses_allowed = INITIAL_MISSES_ALLOWED
-        """The number of unanswered probes still to ignore because the subject is new."""
-        self.deferred: float = 0
-        """By how many intervals the next probe was deferred; infinite when it is urgent."""
-        self.acked = False
-        """The subject has acknowledged this probe."""
-        self.passed = False
-        """The application's health check for this probe has passed, or there is none."""
-        self.replaced = False
-        """Another process answers at the subject's address, so the subject itself has ended."""
-        self.failed_by = AlertReason.UNSTATED
-        """The reason of the last failed probe."""
-
-    @property
-    def faulty(self) -> bool:
-        return self.replaced or self.failure_detector.faulty
-
-    @property
-    def reason(self) -> AlertReason:
-        """Why the edge is faulty: the reason of the last failed probe."""
-        return AlertReason.REPLACED if self.replaced else self.failed_by
-
-    @property
-    def missing(self) -> AlertReason:
-        """The reason for a timed-out probe: no answer to either message, or no passed health check."""
-        return AlertReason.SILENT if self.phase == PROBED_TWICE and not self.acked else AlertReason.UNHEALTHY
-
-    def record(self, answered: bool, now: float, interval: float) -> None:
-        """Record an outcome, at the time of the edge's own clock; see :class:`FailureDetector`."""
-        self.failure_detector.record(answered, self.outcomes * interval + min(now - self.sent_at, interval))
-        self.outcomes += 1
 
 
 class ProbeSubject(NamedTuple):

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import accumulate, chain, filterfalse
 from operator import attrgetter, itemgetter
@@ -15,23 +14,28 @@ from rapid.errors import ConfigurationError
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues, Value
 from rapid.overlay.cut import Cut, Removal, described
 from rapid.overlay.member import (
-    LEVEL_0_1,
     LEVEL_0_2,
     LEVEL_0_3,
     LEVEL_KEY,
-    PACKED_OFFERS,
-    PROTOCOL_LEVEL,
     ClusterId,
     Endpoint,
     Identifier,
     Member,
     is_durable,
     level_of,
-    may_resume,
 )
 from rapid.overlay.pages import Page, Summary, make_pages
 from rapid.overlay.rings import Ring, backward_ring, change_rings, make_rings, ring_keys
 from rapid.overlay.steps import Work, complete
+from rapid.overlay.summaries import (
+    ALWAYS_NEEDED,
+    count_durable,
+    describe,
+    find_first_voter,
+    find_level,
+    have_packed_offers,
+    index_voters,
+)
 
 NEIGHBOURHOODS = 1024
 """The number of endpoints whose observers and subjects are cached."""
@@ -122,7 +126,7 @@ class Configuration:
     ) -> Work[Configuration]:
         """Build a configuration in steps. The caller checks :attr:`flaw`."""
         rings = yield from make_rings(list(by_endpoint), k)
-        pages = yield from make_pages(rings[0], by_endpoint, _ALWAYS_NEEDED)
+        pages = yield from make_pages(rings[0], by_endpoint, ALWAYS_NEEDED)
         non_voters = len(by_endpoint) - sum(map(attrgetter("votes"), by_endpoint.values()))
         return cls(cluster_id, version, rings, pages, by_endpoint, non_voters, values, seats)
 
@@ -158,7 +162,7 @@ class Configuration:
     def digest(self) -> ConfigurationDigest:
         # the version comes first, so all members are hashed again; their bytes are cached
         content = xxhash.xxh3_128(self.cluster_id + self.version.to_bytes(8, "little"))
-        for part in self.summarise(_describe):
+        for part in self.summarise(describe):
             content.update(part)
         # values and seats do not exist below level 3
         content.update(self.values.digests + b"".join([b"seat" + described(seat) for seat in self.seats]))
@@ -167,38 +171,12 @@ class Configuration:
     @cached_property
     def level(self) -> int:
         """The highest protocol level that all members speak. Features of higher levels stay off."""
-        return min(self.summarise(_find_level))
+        return min(self.summarise(find_level))
 
     @cached_property
     def has_packed_offers(self) -> bool:
         """Whether a member exceeds the metadata that members below ``LEVEL_0_3`` accept."""
         return any(self.summarise(have_packed_offers))
-
-    def level_conflict(self, joiner: Member) -> str | None:
-        """Return the reason why the joiner's protocol level prevents it from joining, or None."""
-        if self.has_seat(joiner):
-            return None  # an upgraded voter keeps its node id
-        if joiner.node_id.level < LEVEL_0_1 and self._non_voters:
-            return (
-                f"it speaks level {joiner.node_id.level} of the protocol, and this cluster has members that "
-                f"do not vote, which needs level {LEVEL_0_1}; install a newer version there"
-            )
-        if joiner.node_id.level < LEVEL_0_2 and self.values:
-            return (
-                f"it speaks level {joiner.node_id.level} of the protocol, and this cluster keeps schedules "
-                f"or placement plans, which needs level {LEVEL_0_2}; install a newer version there"
-            )
-        if joiner.node_id.level < LEVEL_0_3 and self.has_packed_offers:
-            return (
-                f"it speaks level {joiner.node_id.level} of the protocol, and this cluster has members with "
-                f"very many blocks, which needs level {LEVEL_0_3}; install a newer version there"
-            )
-        if not joiner.votes and self.level < LEVEL_0_1:
-            return (
-                f"it does not vote, which needs level {LEVEL_0_1} of the protocol, and some members speak "
-                f"level {self.level}; install a newer version there first"
-            )
-        return None
 
     def write_problem(self, write: Value) -> str | None:
         """Return why this configuration cannot take a write, or None when it can."""
@@ -220,6 +198,10 @@ class Configuration:
         return not (self._non_voters or self.seats)
 
     @property
+    def has_non_voters(self) -> bool:
+        return self._non_voters > 0
+
+    @property
     def asks_voters(self) -> bool:
         """Whether leave and update requests go to a few voters instead of the member's observers.
 
@@ -238,28 +220,28 @@ class Configuration:
         """The voting members in ring-0 order, and then the seats."""
         if self.all_vote:
             return self.endpoints
-        return (*chain.from_iterable(self.summarise(_index_voters)), *(seat.endpoint for seat in self.seats))
+        return (*chain.from_iterable(self.summarise(index_voters)), *(seat.endpoint for seat in self.seats))
 
     @cached_property
     def first_voter(self) -> Endpoint:
         """The voting member with the lowest node id, or else the first seat. Few joins change it."""
-        found = min(filter(None, self.summarise(_find_first_voter)), key=attrgetter("node_id"), default=None)
+        found = min(filter(None, self.summarise(find_first_voter)), key=attrgetter("node_id"), default=None)
         return (found or self.seats[0]).endpoint
 
     @cached_property
     def is_durable(self) -> bool:
         """Whether a majority of the voters may have state files, and so outlasts the end of all processes."""
-        return 2 * (sum(self.summarise(_count_durable)) + _count_durable(self.seats)) > self.voter_count
+        return 2 * (sum(self.summarise(count_durable)) + count_durable(self.seats)) > self.voter_count
 
     @cached_property
     def _voters_before(self) -> list[int]:
         """The number of voters before each page."""
-        return [0, *accumulate(map(len, self.summarise(_index_voters)))]
+        return [0, *accumulate(map(len, self.summarise(index_voters)))]
 
     def voter_index(self, endpoint: Endpoint) -> int | None:
         """Return the member's index among the voters; None when it does not vote."""
         number = self._locate(endpoint)
-        at: int | None = self._pages[number][_index_voters].get(endpoint)
+        at: int | None = self._pages[number][index_voters].get(endpoint)
         if at is not None:
             return self._voters_before[number] + at if number else at
         for at, seat in enumerate(self.seats):
@@ -297,54 +279,6 @@ class Configuration:
     def voters_failed(self, removed: Iterable[Removal]) -> int:
         """Count the voters that these removals remove as failed."""
         return sum(not removal.left and self.votes(removal.endpoint) for removal in removed)
-
-    def has_departing_voter(self, cut: Cut) -> bool:
-        """Return whether a voter leaves in this cut, or gives up its vote."""
-        departing = [removal.endpoint for removal in self._removed_members(cut) if removal.left]
-        departing += [member.endpoint for member in cut.updated if not member.votes]
-        return any(map(self.votes, departing))
-
-    def with_quorum(self, cut: Cut) -> Cut:
-        """Return the cut, changed so that a departing voter does not leave the quorum to seats.
-
-        The cut releases the oldest seats until the voting members are a majority. If it would create a seat,
-        the departures wait for the next cut instead.
-        """
-        if self.level < LEVEL_0_3 or not self.has_departing_voter(cut):
-            return cut
-        seats, voting = self._seats_after(cut), self._voting_members_after(cut)
-        if not seats or len(seats) < voting or not self._size_after(cut):
-            return cut
-        if not all(map(self.has_seat, seats)):
-            return Cut.of(removal for removal in cut.removed if not removal.left)
-        released = [Removal(seat.endpoint, seat.node_id, left=True) for seat in seats[max(0, voting - 1) :]]
-        return Cut.of((*cut.removed, *released), cut.joined, cut.updated, cut.writes)
-
-    def _removed_members(self, cut: Cut) -> Sequence[Removal]:
-        """Return the removals of a cut without those that release a seat."""
-        return [one for one in cut.removed if one.endpoint in self] if self.seats else cut.removed
-
-    def _size_after(self, cut: Cut) -> int:
-        return self.size - len(self._removed_members(cut)) + len(cut.joined)
-
-    def with_voter(self, cut: Cut, doubtful: Container[Endpoint] = ()) -> Cut:
-        """Return the cut, promoting one member to voter if the cut would leave none.
-
-        Members in ``doubtful`` may have failed, and are promoted only as a last resort.
-        """
-        if self._problem_of_voters(cut) is None:
-            return cut
-        gone = {removal.endpoint for removal in cut.removed}
-        updated = {member.endpoint: member for member in cut.updated}
-        staying = [member for member in self.members if member.endpoint not in gone]
-        if staying:
-            # avoid updated members, which may have just asked not to vote
-            first = min(staying, key=lambda one: (one.endpoint in updated, one.endpoint in doubtful))
-            updated[first.endpoint] = replace(updated.get(first.endpoint, first), votes=True)
-            return Cut.of(cut.removed, cut.joined, updated.values(), cut.writes)
-        first = min(cut.joined, key=lambda member: (member.endpoint, member.node_id))
-        joined = [replace(member, votes=True) if member is first else member for member in cut.joined]
-        return Cut.of(cut.removed, joined, updated.values(), cut.writes)
 
     def _locate(self, endpoint: Endpoint) -> int:
         """Return the index of the page that this endpoint belongs to."""
@@ -436,6 +370,8 @@ class Configuration:
             del found[next(iter(found))]
         found[endpoint] = neighbours
 
+    # -- cuts
+
     def problem(self, cut: Cut) -> str | None:
         """Return the reason why this cut cannot be applied, or None."""
         gone = set()
@@ -456,7 +392,7 @@ class Configuration:
             if known is None or known.node_id != member.node_id or member.endpoint in gone:
                 return f"{member.endpoint} is not a member with node id {member.node_id}"
             gone.add(member.endpoint)  # reject a second update of the same member
-        return self._problem_of_values(cut) or self._problem_of_voters(cut)
+        return self._problem_of_values(cut) or self.problem_of_voters(cut)
 
     def _problem_of_values(self, cut: Cut) -> str | None:
         if not (self.values or cut.writes):
@@ -468,22 +404,31 @@ class Configuration:
             return "a member would keep a deleted value"
         return None if self.values.select(cut.writes) == cut.writes else "a write does not apply"
 
-    def _problem_of_voters(self, cut: Cut) -> str | None:
+    def problem_of_voters(self, cut: Cut) -> str | None:
         """Return a reason if the cut would leave members without a voter, or None."""
         if self.all_vote and not cut.updated and len(cut.removed) < self.size:
             return None  # a voter stays
-        has_voter = self._voting_members_after(cut) or self._seats_after(cut)
-        return "no voter would be left" if self._size_after(cut) > 0 and not has_voter else None
+        has_voter = self.voting_members_after(cut) or self.seats_after(cut)
+        return "no voter would be left" if self.size_after(cut) > 0 and not has_voter else None
 
-    def _voting_members_after(self, cut: Cut) -> int:
-        changed = [removal.endpoint for removal in self._removed_members(cut)]
+    def removed_members(self, cut: Cut) -> Sequence[Removal]:
+        """Return the removals of a cut without those that release a seat."""
+        return [one for one in cut.removed if one.endpoint in self] if self.seats else cut.removed
+
+    def size_after(self, cut: Cut) -> int:
+        """Return the number of members after a cut."""
+        return self.size - len(self.removed_members(cut)) + len(cut.joined)
+
+    def voting_members_after(self, cut: Cut) -> int:
+        """Return the number of voters after a cut, without the seats."""
+        changed = [removal.endpoint for removal in self.removed_members(cut)]
         changed += [member.endpoint for member in cut.updated]
         staying = self.size - self._non_voters - self.count_voters(changed)
         return staying + sum(member.votes for member in (*cut.joined, *cut.updated))
 
-    def _seats_after(self, cut: Cut) -> tuple[Member, ...]:
+    def seats_after(self, cut: Cut) -> tuple[Member, ...]:
         """Return the seats after a cut. A joining voter, or any process at its address, takes a seat over."""
-        free = SEATED_VOTERS - self._voting_members_after(cut)
+        free = SEATED_VOTERS - self.voting_members_after(cut)
         if free <= 0 or min((self.level, *map(level_of, (*cut.joined, *cut.updated)))) < LEVEL_0_2:
             return ()
         failed = (self.member(removal.endpoint) for removal in cut.removed if not removal.left)
@@ -507,7 +452,7 @@ class Configuration:
             raise ConfigurationError(f"version {self.version} of cluster {self.cluster_id}: {problem}")
         yield cut.size
         by_endpoint, non_voters = self._by_endpoint.copy(), self._non_voters
-        removed = [removal.endpoint for removal in self._removed_members(cut)]
+        removed = [removal.endpoint for removal in self.removed_members(cut)]
         for endpoint in removed:
             non_voters -= not by_endpoint.pop(endpoint).votes
         for member in cut.joined:
@@ -516,7 +461,7 @@ class Configuration:
         for member in cut.updated:
             non_voters += by_endpoint[member.endpoint].votes - member.votes
             by_endpoint[member.endpoint] = member
-        values, seats = self.values.apply(cut.writes), self._seats_after(cut)
+        values, seats = self.values.apply(cut.writes), self.seats_after(cut)
         yield cut.size
         joined = [member.endpoint for member in cut.joined]
         if len(removed) + len(joined) > len(by_endpoint) // 2:  # sorting anew is faster
@@ -528,7 +473,7 @@ class Configuration:
         updated = {self._locate(member.endpoint) for member in cut.updated}
         known = [page for number, page in enumerate(self._pages) if number not in updated]
         # the summaries that were used for this configuration will be used for the next, so compute them here
-        summaries = list(dict.fromkeys((*_ALWAYS_NEEDED, *self._pages[0])))
+        summaries = list(dict.fromkeys((*ALWAYS_NEEDED, *self._pages[0])))
         pages = yield from make_pages(rings[0], by_endpoint, summaries, known)
         return Configuration(
             self.cluster_id, self.version + 1, rings, pages, by_endpoint, non_voters, values, seats
@@ -550,34 +495,3 @@ def concatenate(groups: Iterable[tuple[Member, ...]]) -> tuple[Member, ...]:
     for group in groups:
         members += group
     return tuple(members)
-
-
-# -- summaries of pages
-
-
-def _describe(members: tuple[Member, ...]) -> bytes:
-    return b"".join(map(described, members))
-
-
-def _find_level(members: tuple[Member, ...]) -> int:
-    return min(map(level_of, members), default=PROTOCOL_LEVEL)
-
-
-def have_packed_offers(members: Iterable[Member]) -> bool:
-    """Return whether one of the members needs ``LEVEL_0_3`` for its offers."""
-    return any(PACKED_OFFERS in member.metadata for member in members)
-
-
-def _index_voters(members: tuple[Member, ...]) -> dict[Endpoint, int]:
-    return {voter: at for at, voter in enumerate([member.endpoint for member in members if member.votes])}
-
-
-def _find_first_voter(members: tuple[Member, ...]) -> Member | None:
-    return min([member for member in members if member.votes], key=attrgetter("node_id"), default=None)
-
-
-def _count_durable(members: tuple[Member, ...]) -> int:
-    return sum([may_resume(member) for member in members if member.votes])
-
-
-_ALWAYS_NEEDED = (_describe, _find_level, _index_voters)

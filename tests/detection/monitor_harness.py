@@ -10,13 +10,14 @@ from random import Random
 
 import pytest
 
+from rapid.detection.edge import Edge
 from rapid.detection.failure_detector import (
     ConsecutiveDetector,
     FailureDetectorFactory,
     PhiAccrualDetector,
     WindowedDetector,
 )
-from rapid.detection.monitor import CheckSubject, Edge, Faulty, Monitor, ProbeSubject, Step
+from rapid.detection.monitor import CheckSubject, Faulty, Monitor, ProbeSubject, Step
 from rapid.detection.timer_lag import TimerLag
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId

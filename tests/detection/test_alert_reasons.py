@@ -7,8 +7,8 @@ from math import inf
 import pytest
 
 from rapid.detection.alert import AlertReason
+from rapid.detection.edge import IDLE
 from rapid.detection.failure_detector import FailureDetectorFactory
-from rapid.detection.monitor import IDLE
 from rapid.overlay.member import NodeId
 
 from .monitor_harness import Bench, with_every_detector

@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.alert_rules import split_by_observer
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay.configuration import Configuration
@@ -229,19 +230,18 @@ def test_a_cut_that_nobody_could_agree_on_gives_way_to_an_empty_one() -> None:
 
 def test_a_merged_alert_is_split_into_the_reports_of_its_observers() -> None:
     view = configuration(50)
-    detector = CutDetector(view, 9, 3)
     observers = view.observers(member(0).endpoint)
     one = Alert(observers[0], member(0), Status.DOWN, 1)
-    assert detector.split_by_observer(one) == [one]
+    assert split_by_observer(view, one) == [one]
     merged = Alert(None, member(0), Status.DOWN, 0b101)
     assert observers[0] != observers[2]
-    assert detector.split_by_observer(merged) == [
+    assert split_by_observer(view, merged) == [
         Alert(observers[0], member(0), Status.DOWN, 0b001),
         Alert(observers[2], member(0), Status.DOWN, 0b100),
     ]
     # the bits of this status are voters
     merged = Alert(None, member(0), Status.UNREACHABLE, 0b101)
-    assert detector.split_by_observer(merged) == [
+    assert split_by_observer(view, merged) == [
         Alert(view.voters[0], member(0), Status.UNREACHABLE, 0b001),
         Alert(view.voters[2], member(0), Status.UNREACHABLE, 0b100),
     ]

@@ -11,12 +11,13 @@ from random import Random
 import pytest
 
 from rapid.detection.alert import AlertReason
+from rapid.detection.edge import IDLE
 from rapid.detection.failure_detector import (
     FailureDetectorFactory,
     PhiAccrualDetector,
     WindowedDetector,
 )
-from rapid.detection.monitor import IDLE, STABLE_AFTER, Monitor
+from rapid.detection.monitor import STABLE_AFTER, Monitor
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Member, NodeId

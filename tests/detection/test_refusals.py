@@ -7,8 +7,8 @@ from math import inf
 
 import pytest
 
+from rapid.detection.edge import INITIAL_MISSES_ALLOWED
 from rapid.detection.failure_detector import ConsecutiveDetector, FailureDetectorFactory
-from rapid.detection.monitor import INITIAL_MISSES_ALLOWED
 
 from .monitor_harness import LAN, RTT, SLACK, Bench, with_every_detector
 

@@ -7,7 +7,7 @@ from math import inf
 
 import pytest
 
-from rapid.detection.monitor import IDLE
+from rapid.detection.edge import IDLE
 from rapid.settings import Settings
 
 from .monitor_harness import LAN, Bench

@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
-from rapid.detection.cut_detector import REVISIONS_LIMIT, WITNESSES, CutDetector
+from rapid.detection.alert_rules import REVISIONS_LIMIT, WITNESSES
+from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration

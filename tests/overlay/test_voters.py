@@ -9,6 +9,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from rapid.errors import ConfigurationError
+from rapid.overlay.amendments import with_voter
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
@@ -124,7 +125,7 @@ def test_a_cut_leaves_a_voter_and_changes_nothing_else_for_that(change: tuple[li
     expected = outcome(before, cut)
     if expected is None:
         return
-    found = of(*before).with_voter(cut)
+    found = with_voter(of(*before), cut)
     if has_voter(expected):
         assert found is cut or found == cut
         return
@@ -140,7 +141,7 @@ def test_a_cut_leaves_a_voter_and_changes_nothing_else_for_that(change: tuple[li
 def test_the_last_voter_gives_its_vote_to_a_member_that_has_not_just_declined_one() -> None:
     last, declines, other = member(0), member(1, votes=False), member(2, votes=False)
     cut = Cut.of([removal(last, left=True)], updated=[replace(declines, metadata={"role": "spot"})])
-    made = of(last, declines, other).with_voter(cut)
+    made = with_voter(of(last, declines, other), cut)
     assert set(made.updated) == {*cut.updated, replace(other, votes=True)}
 
 
@@ -148,8 +149,8 @@ def test_a_member_that_may_have_failed_becomes_the_only_voter_only_without_anoth
     last, *others = member(0), member(1, votes=False), member(2, votes=False)
     view, cut = of(last, *others), Cut.of([removal(last, left=True)])
     for doubtful, sound in (others, others[::-1]):
-        assert view.with_voter(cut, {doubtful.endpoint}).updated == (replace(sound, votes=True),)
-    assert len(view.with_voter(cut, {one.endpoint for one in others}).updated) == 1
+        assert with_voter(view, cut, {doubtful.endpoint}).updated == (replace(sound, votes=True),)
+    assert len(with_voter(view, cut, {one.endpoint for one in others}).updated) == 1
 
 
 @given(VIEWS)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from rapid.errors import StateError
-from rapid.overlay.configuration import Configuration
 from rapid.protocol import membership
 from rapid.protocol.epoch.departures import Departures
 from rapid.protocol.messages import Leaving
@@ -55,7 +54,7 @@ def test_the_last_live_voter_continues(depart, dead_for, durable, workers) -> No
 
 
 def test_the_check_finds_a_departure_that_keeps_the_dead_seat(monkeypatch) -> None:
-    monkeypatch.setattr(Configuration, "with_quorum", lambda configuration, cut: cut)
+    monkeypatch.setattr("rapid.detection.proposal.with_quorum", lambda configuration, cut: cut)
     assert not survives(leave, dead_for=30.0)
 
 

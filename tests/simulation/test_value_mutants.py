@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from rapid.detection import cut_detector
-from rapid.overlay import configuration
+from rapid.detection import proposal
+from rapid.overlay import configuration, levels
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues
 from rapid.overlay.configuration import Configuration
 from rapid.protocol.epoch.epoch import Epoch
@@ -69,13 +69,13 @@ def test_a_random_world_finds_the_planted_bug(mutant, kind, invariant):
 
 
 def test_a_cluster_with_values_that_admits_an_older_version_is_found(monkeypatch):
-    monkeypatch.setattr(configuration, "LEVEL_0_2", 2)
-    monkeypatch.setattr(cut_detector, "LEVEL_0_2", 2)
+    for module in (configuration, levels, proposal):
+        monkeypatch.setattr(module, "LEVEL_0_2", 2)
     with pytest.raises(InvariantViolation, match="does not know them"):
         rules.test_an_older_version_never_shares_a_view_with_values(3.0)
 
 
 def test_writes_that_do_not_yield_to_alerts_are_found(monkeypatch):
-    monkeypatch.setattr(Epoch, "offer_writes", lambda epoch, now: setattr(epoch, "_offer_at", now))
+    monkeypatch.setattr(Epoch, "offer_writes", lambda epoch, now: setattr(epoch._writes, "due", now))
     with pytest.raises(InvariantViolation, match="no agreement"):
         rules.test_constant_writes_delay_neither_removals_nor_joins()

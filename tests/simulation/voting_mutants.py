@@ -89,8 +89,8 @@ def late_update_requests_count(plant: pytest.MonkeyPatch) -> None:
 
 
 def cut_may_leave_no_voter(plant: pytest.MonkeyPatch) -> None:
-    plant.setattr(Configuration, "with_voter", lambda configuration, cut, doubtful: cut)
-    plant.setattr(Configuration, "_problem_of_voters", lambda configuration, cut: None)
+    plant.setattr("rapid.detection.proposal.with_voter", lambda configuration, cut, doubtful: cut)
+    plant.setattr(Configuration, "problem_of_voters", lambda configuration, cut: None)
 
 
 def failures_of_the_fleet_reset_the_epoch(plant: pytest.MonkeyPatch) -> None:

@@ -12,6 +12,7 @@ from rapid.detection.monitor import Monitor
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
+from rapid.overlay.levels import level_conflict
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.admission import replies
 from rapid.protocol.admission.bulk_join import BulkJoin
@@ -180,7 +181,7 @@ class JoinHandler:
             detail = f"its {name} is {theirs}, this cluster's is {ours}"
             self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, detail, request.attempt)
             return
-        if (conflict := mine.level_conflict(Member(request.sender, request.node_id))) is not None:
+        if (conflict := level_conflict(mine, Member(request.sender, request.node_id))) is not None:
             self._outbox.reject("join_with_other_level", request.sender)
             self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, conflict, request.attempt)
             return
@@ -234,7 +235,7 @@ class JoinHandler:
         elif stale:
             # the relay will see the new epoch and refer the joiner
             self._outbox.stats["late_observe_requests"] += 1
-        elif (conflict := mine.level_conflict(joiner)) is not None:
+        elif (conflict := level_conflict(mine, joiner)) is not None:
             self._outbox.reject("join_with_other_level", joiner.endpoint)
             self._refuse(token, joiner.endpoint, JoinStatus.INCOMPATIBLE, conflict)
         elif request.relay:

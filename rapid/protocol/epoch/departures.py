@@ -7,6 +7,7 @@ from math import inf
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.detection.backoff import backoff
+from rapid.overlay.amendments import has_departing_voter
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
@@ -63,7 +64,7 @@ class Departures:
 
     def _find_awaited(self, cut: Cut) -> list[Endpoint]:
         mine = self._configuration
-        if not mine.has_departing_voter(cut):
+        if not has_departing_voter(mine, cut):
             return []
         gone = {removal.endpoint for removal in cut.removed}
         gone.update(member.endpoint for member in cut.updated if not member.votes)

@@ -9,11 +9,10 @@ from math import inf
 from rapid.consensus.quorum import classic_quorum
 from rapid.consensus.statements import NO_RANK
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.alert_rules import WITNESSES, split_by_observer
 from rapid.detection.backoff import backoff
-from rapid.detection.cut_detector import WITNESSES, CutDetector
+from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports, ring_bits
-from rapid.overlay import memory_size
-from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_2, LEVEL_0_3, Endpoint, Member, NodeId
@@ -23,21 +22,17 @@ from rapid.protocol.epoch import audience
 from rapid.protocol.epoch.agreement import Agreement
 from rapid.protocol.epoch.alert_batch import AlertBatch
 from rapid.protocol.epoch.convergecast import Convergecast
-from rapid.protocol.epoch.departures import Departures
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.epoch.own_reports import OwnReports
+from rapid.protocol.epoch.proposer import Proposer
 from rapid.protocol.epoch.quorum_check import QuorumCheck
 from rapid.protocol.epoch.reinforcement import Reinforcement
 from rapid.protocol.epoch.survey import Survey
+from rapid.protocol.epoch.timer import Timed, Timer, earliest
+from rapid.protocol.epoch.writes import Writes
 from rapid.protocol.messages import GossipBatch
 from rapid.protocol.outputs import VotersMissing
 
-CROWDED_AFTER = 3600.0
-"""Seconds after which an epoch is reset if joiners that were never admitted fill its memory budget."""
-VOTER_WAIT = 2
-"""How many gossip intervals a voter waits for what members ask the other voters, before it proposes a cut."""
-ROUTINE_WAIT = 2
-"""How many ``batch_idle_window`` without a new alert an update or a write waits for unstable subjects."""
 OWN_MISSES = 2
 """The probes that a subject must have missed for an observer in a noisy network to echo other reports."""
 NAMED_VOTERS = 20
@@ -46,24 +41,18 @@ OWN_JOINERS = 1 << 15
 """The maximum number of joiners and updates that this member reports in one epoch."""
 JOINERS_WITHOUT_QUORUM = 256
 """The same limit without a quorum, when nobody is admitted and each restart adds a joiner."""
-WRITES_ROOM = 32 * 1024 * 1024
-"""The memory for the writes of other members in one epoch, in bytes. Dropped ones are offered again."""
 
 
 class Epoch:
     """The alerts, proposals and votes about one configuration.
 
-    Alerts go to the cut detector. Its proposal goes to the agreement. New entries go out by gossip. Once
-    ``decided`` is set, the node replaces the epoch with all its timers.
+    Alerts go to the cut detector. The proposer passes its cut to the agreement. New entries go out by gossip.
+    Once ``decided`` is set, the node replaces the epoch with all its timers.
 
     - An observer withdraws a report as soon as its subject answers reliably again, unless a cut removes it.
-    - Updates and writes wait only briefly for unstable subjects. The evidence of failures survives their
-      views; see :meth:`inherit`.
-    - An unstable joiner delays removals for ``batch_max_delay`` at most, because its observers may have
-      failed.
+    - The evidence of failures survives the views of updates and writes; see :meth:`inherit`.
     - When more members seem to have failed than a majority tolerates, the members agree on an epoch reset: a
       cut without changes, which starts a new epoch without the alerts of this one.
-    - A write of an agreed value is gossiped like an alert, and counts for this epoch only.
     """
 
     def __init__(
@@ -105,34 +94,33 @@ class Epoch:
         self.batch: AlertBatch = AlertBatch(settings, began=-inf if configuration.size == 1 else now)
         self._backlog: deque[Alert] = deque()
         """The alerts of a large batch that the cut detector has not received yet."""
-        self._step_at = inf
+        self._next_step = Timer()
         """When to continue with the backlog or with a large proposal."""
         self._own = OwnReports(me)
         self._is_current = configuration.level >= LEVEL_0_3
-        """Whether all members object to reports and hurry routine changes, so that they propose alike."""
+        """Whether all members object to reports, so that they propose alike."""
         is_noisy = context.links.is_noisy if self._is_current else None
         self._reinforcement = Reinforcement(
             self.detector, settings.reinforcement_timeout, context.stats, is_noisy
         )
-        self._departures = Departures(configuration, me, settings)
+        self._proposer = proposer = Proposer(
+            context, configuration, self.detector, self.gossip, self.agreement, self._convergecast, now
+        )
+        self._writes = Writes(context, configuration, self.detector, self.gossip, proposer.on_write, now)
         self._quorum_check = QuorumCheck(context, configuration)
         surveys = self.votes and (configuration.voter_index(me) or 0) < WITNESSES
         if configuration.all_vote and configuration.size > WITNESSES:
             surveys = False  # members rarely lack observers there, and the probes burden busy machines
         self._survey = Survey(configuration, me, settings) if surveys else None
-        self._expire_joiners_at = inf
-        self._routine_since = self._hurry_at = inf
-        """When the first update or write arrived, and when they stop waiting for unstable subjects."""
-        self._crowded_after = now + CROWDED_AFTER
-        self._propose_at = inf
-        """The time until which this voter delays its proposal; see ``VOTER_WAIT``."""
-        # the alerts that the last view change discarded go first, so frequent writes cannot starve them
-        self._writes_from = now + settings.batch_max_delay
-        self._offer_at = self._writes_from if context.writes else inf
-        self._offers = 0
         self._resent, self._resend_at = 0, -inf
         """How often this non-voter has resent its latest reports, and when it may do so again."""
-        self._writes_room = WRITES_ROOM
+        self._timers = self._list_timers()
+
+    def _list_timers(self) -> list[Timed]:
+        """Return everything that :meth:`wake` serves."""
+        parts = self.batch, self.gossip, self.agreement, self._quorum_check, self._reinforcement, self._writes
+        optional = [part for part in (self._survey, self._convergecast) if part is not None]
+        return [self._next_step, *parts, *self._proposer.timers, *optional]
 
     def inherit(self, previous: Epoch, now: float) -> None:
         """Continue the failure detection of the previous epoch, whose cut has changed no member.
@@ -153,6 +141,7 @@ class Epoch:
         survey = previous._survey
         if survey is not None and self._survey is not None and survey.due < inf:
             self._survey = survey
+            self._timers = self._list_timers()
             survey.carry_over(self.configuration)
             for endpoint in survey.unreachable:
                 self._report_survey(endpoint, now)
@@ -163,25 +152,8 @@ class Epoch:
 
     @property
     def due(self) -> float:
-        """When to call :meth:`wake`."""
-        if self._backlog:
-            return self._step_at
-        survey, tree = self._survey, self._convergecast
-        return min(
-            self.batch.due,
-            self.gossip.due,
-            self.agreement.due,
-            self._quorum_check.due,
-            self._reinforcement.due,
-            self._departures.due,
-            inf if survey is None else survey.due,
-            inf if tree is None else tree.due,
-            self._propose_at,
-            self._step_at,
-            self._offer_at,
-            self._hurry_at,
-            self._expire_joiners_at,
-        )
+        """When to call :meth:`wake`. A backlog goes first, or other steps would act on a part of it."""
+        return self._next_step.due if self._backlog else earliest(self._timers)
 
     @property
     def decided(self) -> Cut | None:
@@ -299,7 +271,7 @@ class Epoch:
 
     def offer_writes(self, now: float) -> None:
         """Gossip this member's pending writes as soon as the epoch is old enough."""
-        self._offer_at = max(now, self._writes_from)
+        self._writes.schedule(now)
 
     # -- inputs
 
@@ -315,16 +287,14 @@ class Epoch:
         for alert in batch.alerts:
             if not self.detector.knows(alert):
                 self._add_alert(alert, source, now)
-        if self._convergecast is not None and batch.collected:
-            if batch.proposals or self.agreement.proposals:
-                self._propose_at = inf
-            elif self.gossip.count != count:
-                self._propose_at = self._convergecast.delay_proposal(now)
+        if batch.collected:
+            has_news = self.gossip.count != count
+            self._proposer.on_collected(now, has_proposal=bool(batch.proposals), has_news=has_news)
         for write in batch.writes:
-            self._add_write(write, source, now)
+            self._writes.add(write, source, now)
         if self.agreement.receive(batch, now):
             self._quorum_check.classic_round(now)
-        is_awaited = self._departures.heard(source)
+        is_awaited = self._proposer.departures.heard(source)
         # most batches have nothing new
         if is_awaited or self.gossip.count != count or self.agreement.instance.pending_messages:
             self.agreement.respond(now)
@@ -352,7 +322,7 @@ class Epoch:
 
         A non-voter learns from these whether the voters have their quorum.
         """
-        if self._departures.heard(peer):
+        if self._proposer.departures.heard(peer):
             self._evaluate(now)
         if self._quorum_check.awaits_majority:
             # count the answer even if it reports a lost quorum: the peer may have restarted too
@@ -367,21 +337,20 @@ class Epoch:
         if now >= self.batch.due:
             alerts = self.batch.take()
             self._backlog += alerts
-            if self._waits_for_voters(alerts):
-                self._propose_at = now + VOTER_WAIT * self._settings.gossip_interval
+            self._proposer.on_own_alerts(alerts, now)
             self._step(now)
-        elif now >= self._step_at:
+        elif now >= self._next_step.due:
             self._step(now)
-        if now >= self._offer_at:
-            self._offer_writes(now)
-        if now >= self._propose_at:
-            self._propose_at = inf
+        if now >= self._writes.due:
+            self._writes.offer(now)
             self._evaluate(now)
-        if now >= self._hurry_at:
-            self._hurry(now)
+        if self._proposer.end_delay(now):
+            self._evaluate(now)
+        if self._proposer.hurry(now):
+            self._evaluate(now)
         joiners = self._reinforce(now) if now >= self._reinforcement.due else ()
-        if now >= self._expire_joiners_at:
-            self._expire_blocking_joiners(now)
+        if self._proposer.expire_joiners(now):
+            self._evaluate(now)
         if self.agreement.wake(now):
             self._quorum_check.classic_round(now)
         if self.decided is None:
@@ -405,21 +374,8 @@ class Epoch:
         backlog = self._backlog
         for _ in range(min(len(backlog), AT_ONCE)):
             self._add_alert(backlog.popleft(), None, now)
-        self._step_at = now + PAUSE if backlog else inf
+        self._next_step.due = now + PAUSE if backlog else inf
         self._evaluate(now)
-
-    def _waits_for_voters(self, alerts: Sequence[Alert]) -> bool:
-        """Return whether to delay the proposal for leaves and updates that other voters may be reporting.
-
-        One voter's report makes such a change stable, so each voter would otherwise propose a different cut.
-        """
-        mine = self.configuration
-        requested = (Status.LEAVING, Status.UPDATED)
-        return (
-            mine.asks_voters
-            and mine.voter_count > audience.VOTERS_TOLD
-            and any(alert.status in requested for alert in alerts)
-        )
 
     def _add_alert(self, alert: Alert, source: Endpoint | None, now: float) -> None:
         """Validate an alert, then gossip its new part and pass that to the listener."""
@@ -429,78 +385,20 @@ class Epoch:
         elif (new := self.detector.add(alert)) is not None:
             self.gossip.append(new, source, now)
             self._resent, self._resend_at = 0, -inf
-            if new.status in (Status.LEAVING, Status.UPDATED):
-                self._departures.requested()
-            self._await_routine_changes(now)
+            self._proposer.on_alert(new, now)
             if source is not None and new.status in (Status.DOWN, Status.WITHDRAWN):
                 observers = self.configuration.observers(new.subject.endpoint)
                 if mine := ring_bits(observers, self._me) & new.rings:
                     self._own.adopt(new, mine)
             if self._alerted is not None:
-                for report in self.detector.split_by_observer(new):
+                for report in split_by_observer(self.configuration, new):
                     self._alerted(self.configuration, report)
-
-    def _await_routine_changes(self, now: float) -> None:
-        """Set the time at which updates and writes pass unstable subjects: when alerts have stopped."""
-        if not (self._is_current and self.votes and self.detector.has_routine_changes):
-            return
-        if not self.detector.is_hurried and self.agreement.proposal is None:
-            settings = self._settings
-            self._routine_since = min(self._routine_since, now)
-            quiet = now + ROUTINE_WAIT * settings.batch_idle_window
-            latest = self._routine_since + settings.batch_max_delay
-            self._hurry_at = min(quiet, latest) + self.gossip.lag_delay(now)
-
-    def _hurry(self, now: float) -> None:
-        """Propose the updates and writes without waiting for unstable subjects."""
-        if self._convergecast is not None and self._convergecast.follows:
-            self._hurry_at = now + self._settings.fast_round_timeout  # if the root fails, this phase ends
-            return
-        self._hurry_at = inf
-        self.detector.hurry()
-        self._evaluate(now)
-
-    def _offer_writes(self, now: float) -> None:
-        writes = self._context.writes.applicable(self.configuration)
-        repeated = tuple(write for write in writes if write in self.detector.writes)
-        for write in writes:
-            self._add_write(write, None, now)
-        self._offer_at = inf
-        if writes and not self.votes:
-            # only voters repair gossip by digests, so a non-voter resends its writes to each voter in turn
-            longest = audience.longest_pause(self.configuration, self._settings)
-            rounds = self._offers // self.configuration.voter_count
-            self._offer_at = now + backoff(self._settings.join_attempt_timeout, rounds, longest)
-            if repeated:
-                mine, voters = self.configuration, audience.rotated(self.configuration.voters, self._me)
-                batch = GossipBatch(self._me, mine.cluster_id, mine.version, writes=repeated)
-                self._context.outbox.send(voters[self._offers % len(voters)], batch)
-                self._offers += 1
-        self._evaluate(now)
-
-    def _add_write(self, write: Value, source: Endpoint | None, now: float) -> None:
-        if write in self.detector.writes:
-            return
-        if self.configuration.write_problem(write) is not None:
-            self._stats["rejected:inapplicable_write"] += 1
-            return
-        size = memory_size.of_value(write)
-        if source is not None and size > self._writes_room:
-            self._stats["dropped:write"] += 1
-            return
-        self._writes_room -= size
-        if not self.detector.writes and self._propose_at == inf and self.configuration.size > 1:
-            # schedules write at the same instant; voters that wait for all of them propose the same cut
-            self._propose_at = now + VOTER_WAIT * self._settings.gossip_interval
-        self.detector.add_write(write)
-        self.gossip.append(write, source, now)
-        self._await_routine_changes(now)
 
     def _evaluate(self, now: float) -> None:
         """Propose a cut when no subject is unstable; otherwise watch those that are."""
-        if self.detector.empty or self.decided is not None or not self.votes or self._step_at < inf:
+        if self.detector.empty or self.decided is not None or not self.votes or self._next_step.is_running:
             return
-        if self.agreement.proposal is None and self._propose_at == inf:
+        if self._proposer.may_propose:
             self._propose(now)
         self._reinforcement.watch(now)
         proposal = self.agreement.proposal
@@ -508,30 +406,17 @@ class Epoch:
             self._survey.begin(self.detector.reported, now)
         elif self._survey is not None:
             self._survey.end()
-        if self.agreement.proposal is not None or not self.detector.removals_wait:
-            self._expire_joiners_at = inf
-        elif self._expire_joiners_at == inf:
-            self._expire_joiners_at = now + self._settings.batch_max_delay
+        self._proposer.watch_joiners(now)
         self.agreement.skip_lost_fast_round(now)
 
     def _propose(self, now: float) -> None:
-        """Propose the detector's cut, or an epoch reset if stale joiners fill the memory budget."""
-        inferred = self.detector.implicit
-        if self._hurry_at < inf and any(cut.is_routine for cut in self.agreement.proposals.values()):
-            self.detector.hurry()  # another voter has stopped waiting
-        proposal = self.detector.propose_step()
+        """Propose a cut if one is ready. A large one takes several steps."""
+        cut = self._proposer.choose(now)
         if self.detector.is_building:
-            self._step_at = now + PAUSE
-        if proposal is None and now >= self._crowded_after and self.detector.is_crowded:
-            proposal = Cut.of()
-        self._stats["implicit_alerts"] += self.detector.implicit - inferred
-        # once another voter has proposed, waiting could only fail the fast round
-        waits = self._is_current and proposal is not None and proposal.digest not in self.agreement.proposals
-        if self._departures.permit(proposal if waits else None, now) and proposal is not None:
-            self._hurry_at = inf
-            self._stats["epoch_resets_proposed"] += proposal.size == 0
+            self._next_step.due = now + PAUSE
+        if cut is not None:
             self._quorum_check.proposed(now)
-            self.agreement.propose(proposal, now)
+            self.agreement.propose(cut, now)
 
     def _reinforce(self, now: float) -> Sequence[Member]:
         """Echo the reports of subjects that were unstable for too long on this member's rings, or object.
@@ -564,15 +449,6 @@ class Epoch:
             return False
         return links.is_noisy(now, subject) and not links.is_worse(subject, now, OWN_MISSES)
 
-    def _expire_blocking_joiners(self, now: float) -> None:
-        """Stop waiting for unstable joiners, which delay removals; they join with a later view."""
-        self._expire_joiners_at = inf
-        for reports in self.detector.unstable:
-            if not reports.removes:
-                self._stats["joiners_expired"] += 1
-                self.detector.expire(reports)
-        self._evaluate(now)
-
     def _advance_survey(self, now: float) -> None:
         """Advance the survey: send its probes, and report the members that stayed silent."""
         survey = self._survey
@@ -598,7 +474,7 @@ class Epoch:
 
     def _run_quorum_check(self, now: float) -> None:
         """Run the quorum check's due steps: probe sampled voters, and sync with a random one."""
-        sample = (*self._quorum_check.draw_sample(now), *self._departures.wake(now))
+        sample = (*self._quorum_check.draw_sample(now), *self._proposer.departures.wake(now))
         for endpoint in (*sample, *self._quorum_check.draw_failing(self.detector, now)):
             voter = self.configuration.participant(endpoint)
             assert voter is not None, "voters are members"
@@ -607,6 +483,7 @@ class Epoch:
         if other is None:
             return
         self._stats["random_syncs"] += 1
+        # no digest reveals that a non-voter's report or withdrawal was lost, so it resends all of them
         if self.votes or (self.gossip.count and now >= self._resend_at):
             self._context.outbox.send(other, self.gossip.full_state(complete=self.votes))
             longest = audience.longest_pause(self.configuration, self._settings)

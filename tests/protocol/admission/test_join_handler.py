@@ -12,6 +12,7 @@ import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.overlay.cut import Cut
+from rapid.overlay.levels import level_conflict
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.admission.join_handler import MAX_VERSIONS_AHEAD
@@ -93,7 +94,7 @@ def test_a_joiner_may_name_this_cluster_or_one_that_it_has_replaced(expected: Cl
 def test_a_process_of_an_old_version_is_refused_where_some_members_do_not_vote() -> None:
     observer = Observer(voters=2)
     old = Member(JOINER.endpoint, NodeId.draw(Random(1), level=1))
-    detail = observer.view.level_conflict(old)
+    detail = level_conflict(observer.view, old)
     assert detail is not None
     rejected = Notify(Rejected("join_with_other_level", old.endpoint))
     observer.ask(old)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -17,7 +18,8 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.epoch import epoch as module
-from rapid.protocol.epoch.epoch import VOTER_WAIT, Epoch
+from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.epoch.proposer import CROWDED_AFTER, VOTER_WAIT
 from rapid.protocol.messages import GossipBatch, Probe
 from rapid.protocol.outputs import Send
 from rapid.settings import Settings
@@ -301,15 +303,17 @@ def test_more_failures_than_a_majority_tolerates_are_an_epoch_reset() -> None:
 
 
 @pytest.mark.parametrize(("age", "resets"), [(0.9, False), (1.0, True)])
-def test_joiners_that_are_never_admitted_leave_room_for_others(age: float, resets: bool) -> None:
+def test_joiners_that_are_never_admitted_leave_room_for_others(
+    age: float, resets: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A process that only one observer reaches may start again and again for days."""
-    alone = Alone()
     room = 10 * memory_size.of_joiner(named(1))
-    alone.epoch.detector = CutDetector(alone.view, LAN.h, LAN.l, room=room)
+    monkeypatch.setattr(module, "CutDetector", partial(CutDetector, room=room))
+    alone = Alone()
     for number in range(6):
         alone.hears(alerts=(Alert(None, named(number), Status.UP, 1),))
     assert alone.epoch.agreement.proposal is None, "they may all be on their way"
-    alone.hears(age * module.CROWDED_AFTER, alerts=(Alert(None, named(7), Status.UP, 1),))
+    alone.hears(age * CROWDED_AFTER, alerts=(Alert(None, named(7), Status.UP, 1),))
     proposal = alone.epoch.agreement.proposal
     assert (proposal is not None) is resets
     if proposal is not None:

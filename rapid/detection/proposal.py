@@ -1,0 +1,80 @@
+"""Builds the cut that a member proposes from the stable subjects."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Sequence
+
+from rapid.detection.subject_reports import (
+    UP,
+    UPDATED,
+    SubjectReports,
+)
+from rapid.overlay.agreed_values import Value
+from rapid.overlay.amendments import with_quorum, with_voter
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.cut import Cut, Removal, described
+from rapid.overlay.member import (
+    LEVEL_0_1,
+    LEVEL_0_2,
+    LEVEL_0_3,
+    Endpoint,
+    Member,
+    level_of,
+)
+from rapid.overlay.steps import Work, portions
+from rapid.overlay.summaries import have_packed_offers
+
+
+def build_cut(
+    configuration: Configuration,
+    subjects: Sequence[SubjectReports],
+    offered: Iterable[Value],
+    doubtful: Container[Endpoint],
+    max_failures: float,
+) -> Work[Cut | None]:
+    """Build the cut of these subjects and ``offered`` writes; None if none of them applies.
+
+    The cut is an epoch reset if more than ``max_failures`` voters have failed. ``doubtful`` members may have
+    failed as well. Only the first step reads the writes and the rings, which later alerts change.
+    """
+    writes = configuration.values.select(offered)
+    removed = [
+        Removal(t.subject.endpoint, t.subject.node_id, 2 * t.leaving.bit_count() > t.rings.bit_count())
+        for t in subjects
+        if t.removes
+    ]
+    if configuration.voters_failed(removed) > max_failures:
+        return Cut.of()
+    freed = {removal.endpoint for removal in removed}
+    joined: dict[Endpoint, Member] = {}
+    updated: dict[Endpoint, Member] = {}
+    for portion in portions(subjects):
+        for reports in portion:
+            subject = reports.subject
+            is_held = subject.endpoint in configuration and subject.endpoint not in freed
+            if reports.change is UPDATED and is_held:
+                _choose(updated, subject)
+            elif reports.change is UP and not is_held:
+                _choose(joined, subject)
+        yield 2 * len(portion)
+    if not all(member.votes for member in (*joined.values(), *updated.values())):
+        # an older joiner would count the votes of non-voters; leave it out, and its retry is refused
+        joined = {at: one for at, one in joined.items() if level_of(one) >= LEVEL_0_1}
+    if writes or configuration.values:
+        joined = {at: one for at, one in joined.items() if level_of(one) >= LEVEL_0_2}
+    older = [at for at, one in joined.items() if level_of(one) < LEVEL_0_3]
+    if older and (configuration.has_packed_offers or have_packed_offers(updated.values())):
+        for at in older:  # it could not read the view
+            del joined[at]
+    if not (removed or joined or updated or writes):
+        return None
+    cut = yield from Cut.in_steps(removed, joined.values(), updated.values(), writes)
+    yield 2 * cut.size  # for the caller, who validates and stores the cut
+    return with_voter(configuration, with_quorum(configuration, cut), doubtful)
+
+
+def _choose(chosen: dict[Endpoint, Member], subject: Member) -> None:
+    """Keep the lowest subject for each endpoint, so that all members choose the same one."""
+    other = chosen.get(subject.endpoint)
+    if other is None or (subject.node_id, described(subject)) < (other.node_id, described(other)):
+        chosen[subject.endpoint] = subject

@@ -1,0 +1,38 @@
+"""The functions that a configuration applies to each page of its members, and whose results it caches."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from operator import attrgetter
+
+from rapid.overlay.cut import described
+from rapid.overlay.member import PACKED_OFFERS, PROTOCOL_LEVEL, Endpoint, Member, level_of, may_resume
+
+
+def describe(members: tuple[Member, ...]) -> bytes:
+    return b"".join(map(described, members))
+
+
+def find_level(members: tuple[Member, ...]) -> int:
+    return min(map(level_of, members), default=PROTOCOL_LEVEL)
+
+
+def have_packed_offers(members: Iterable[Member]) -> bool:
+    """Return whether one of the members needs ``LEVEL_0_3`` for its offers."""
+    return any(PACKED_OFFERS in member.metadata for member in members)
+
+
+def index_voters(members: tuple[Member, ...]) -> dict[Endpoint, int]:
+    return {voter: at for at, voter in enumerate([member.endpoint for member in members if member.votes])}
+
+
+def find_first_voter(members: tuple[Member, ...]) -> Member | None:
+    return min([member for member in members if member.votes], key=attrgetter("node_id"), default=None)
+
+
+def count_durable(members: tuple[Member, ...]) -> int:
+    return sum([may_resume(member) for member in members if member.votes])
+
+
+ALWAYS_NEEDED = (describe, find_level, index_voters)
+"""The summaries that every view needs. They are computed with the pages, in steps."""

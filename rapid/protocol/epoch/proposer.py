@@ -1,0 +1,172 @@
+"""Decides when a voter proposes its cut. The fast round succeeds only if most propose the same one."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+
+from rapid.detection.alert import Alert, Status
+from rapid.detection.cut_detector import CutDetector
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.cut import Cut
+from rapid.overlay.member import LEVEL_0_3
+from rapid.protocol.context import Context
+from rapid.protocol.epoch.agreement import Agreement
+from rapid.protocol.epoch.audience import VOTERS_TOLD
+from rapid.protocol.epoch.convergecast import Convergecast
+from rapid.protocol.epoch.departures import Departures
+from rapid.protocol.epoch.gossip import Gossip
+from rapid.protocol.epoch.timer import Timed, Timer
+
+CROWDED_AFTER = 3600.0
+"""Seconds after which an epoch is reset if joiners that were never admitted fill its memory budget."""
+VOTER_WAIT = 2
+"""How many gossip intervals a voter waits for what members ask the other voters, before it proposes a cut."""
+ROUTINE_WAIT = 2
+"""How many ``batch_idle_window`` without a new alert an update or a write waits for unstable subjects."""
+
+
+class Proposer:
+    """Delays the detector's cut for changes that are on their way, and bounds the wait for unstable subjects.
+
+    - Updates and writes wait only briefly for unstable subjects.
+    - An unstable joiner delays removals for ``batch_max_delay`` at most, because its observers may have
+      failed.
+
+    The caller wakes it when one of its ``timers`` is due. A method that returns True asks the caller to
+    evaluate the alerts again.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        configuration: Configuration,
+        detector: CutDetector,
+        gossip: Gossip,
+        agreement: Agreement,
+        convergecast: Convergecast | None,
+        now: float,
+    ) -> None:
+        self._settings = context.settings
+        self._stats = context.stats
+        self._configuration = configuration
+        self._detector = detector
+        self._gossip = gossip
+        self._agreement = agreement
+        self._convergecast = convergecast
+        # members of older releases neither hurry nor wait for staying voters, and would propose other cuts
+        self._is_current = configuration.level >= LEVEL_0_3
+        self._hurries = self._is_current and configuration.votes(context.me)
+        self._crowded_after = now + CROWDED_AFTER
+        self._routine_since = inf
+        """When the first update or write arrived."""
+        self._delay = Timer()
+        self._routine_timeout = Timer()
+        self._joiner_timeout = Timer()
+        self.departures = Departures(configuration, context.me, context.settings)
+        self.timers: Sequence[Timed] = (
+            self._delay,
+            self._routine_timeout,
+            self._joiner_timeout,
+            self.departures,
+        )
+
+    @property
+    def may_propose(self) -> bool:
+        """Whether this voter has not proposed yet, and waits for nothing that is on its way."""
+        return self._agreement.proposal is None and not self._delay.is_running
+
+    def on_own_alerts(self, alerts: Sequence[Alert], now: float) -> None:
+        """Delay the proposal for leaves and updates that other voters may be reporting.
+
+        One voter's report makes such a change stable, so each voter would otherwise propose a different cut.
+        """
+        mine = self._configuration
+        if (
+            mine.asks_voters
+            and mine.voter_count > VOTERS_TOLD
+            and any(alert.status in (Status.LEAVING, Status.UPDATED) for alert in alerts)
+        ):
+            self._delay.due = now + VOTER_WAIT * self._settings.gossip_interval
+
+    def on_collected(self, now: float, *, has_proposal: bool, has_news: bool) -> None:
+        """Follow a batch of the convergecast: its alerts prolong the delay, and a proposal ends it."""
+        if self._convergecast is None:
+            return
+        if has_proposal or self._agreement.proposals:
+            self._delay.stop()
+        elif has_news:
+            self._delay.due = self._convergecast.delay_proposal(now)
+
+    def on_alert(self, alert: Alert, now: float) -> None:
+        """Handle an alert that the detector has just recorded."""
+        if alert.status in (Status.LEAVING, Status.UPDATED):
+            self.departures.requested()
+        self._restart_routine_timeout(now)
+
+    def on_write(self, now: float) -> None:
+        """Handle a write that the detector has just recorded."""
+        if len(self._detector.writes) == 1 and not self._delay.is_running and self._configuration.size > 1:
+            # schedules write at the same instant; voters that wait for all of them propose the same cut
+            self._delay.due = now + VOTER_WAIT * self._settings.gossip_interval
+        self._restart_routine_timeout(now)
+
+    def end_delay(self, now: float) -> bool:
+        """End the delay of the proposal, if it is time to."""
+        return self._delay.fires(now)
+
+    def hurry(self, now: float) -> bool:
+        """Let the updates and writes pass the unstable subjects, if it is time to."""
+        if not self._routine_timeout.fires(now):
+            return False
+        if self._convergecast is not None and self._convergecast.follows:
+            # the root proposes; if it fails, the convergecast ends
+            self._routine_timeout.due = now + self._settings.fast_round_timeout
+            return False
+        self._detector.hurry()
+        return True
+
+    def watch_joiners(self, now: float) -> None:
+        """Run the timeout of unstable joiners while they delay a removal."""
+        if self._agreement.proposal is not None or not self._detector.removals_wait:
+            self._joiner_timeout.stop()
+        elif not self._joiner_timeout.is_running:
+            self._joiner_timeout.due = now + self._settings.batch_max_delay
+
+    def expire_joiners(self, now: float) -> bool:
+        """Stop waiting for unstable joiners, if it is time to. They join with a later view."""
+        if not self._joiner_timeout.fires(now):
+            return False
+        for reports in self._detector.unstable:
+            if not reports.removes:
+                self._stats["joiners_expired"] += 1
+                self._detector.expire(reports)
+        return True
+
+    def choose(self, now: float) -> Cut | None:
+        """Return the cut to propose now: the detector's, or a reset if stale joiners fill the memory."""
+        detector, proposals = self._detector, self._agreement.proposals
+        inferred = detector.implicit
+        if self._routine_timeout.is_running and any(cut.is_routine for cut in proposals.values()):
+            detector.hurry()  # another voter has stopped waiting
+        cut = detector.propose_step()
+        if cut is None and now >= self._crowded_after and detector.is_crowded:
+            cut = Cut.of()
+        self._stats["implicit_alerts"] += detector.implicit - inferred
+        # once another voter has proposed, waiting could only fail the fast round
+        waits = self._is_current and cut is not None and cut.digest not in proposals
+        if not self.departures.permit(cut if waits else None, now) or cut is None:
+            return None
+        self._routine_timeout.stop()
+        self._stats["epoch_resets_proposed"] += cut.size == 0
+        return cut
+
+    def _restart_routine_timeout(self, now: float) -> None:
+        """Set the time at which updates and writes pass unstable subjects: when alerts have stopped."""
+        detector, settings = self._detector, self._settings
+        waits = self._hurries and detector.has_routine_changes and not detector.is_hurried
+        if waits and self._agreement.proposal is None:
+            self._routine_since = min(self._routine_since, now)
+            quiet = now + ROUTINE_WAIT * settings.batch_idle_window
+            latest = self._routine_since + settings.batch_max_delay
+            self._routine_timeout.due = min(quiet, latest) + self._gossip.lag_delay(now)
