@@ -73,51 +73,161 @@ PROMETHEUS := $(abspath $(SERVERS))/prometheus
 PYTORCH := $(abspath $(SERVERS))/pytorch
 OPENSSH := $(abspath $(SERVERS))/openssh
 
-.PHONY: help install quick demo bench-smoke service-discovery datastore exclusive test coverage verify network fuzz mutants docs reference package other-python compat lint format types proto clean
-.PHONY: kubernetes kubernetes-servers prometheus prometheus-servers linearizability
+.PHONY: help kubernetes-servers prometheus-servers
+.PHONY: quick test lint format types docs reference proto demo install clean
+.PHONY: verify coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres linearizability tooz
+.PHONY: bench-smoke paper service-discovery datastore exclusive torchrun
+.PHONY: package check-package other-python compat
 
+# prints the headings (##@) and the line (##) above each target
 help:
-	@echo "make quick        the tests of the protocol core, in a minute or two; for a first change"
-	@echo "make demo         30 processes form a cluster, 5 are killed, the others agree"
-	@echo "make bench-smoke  every benchmark once, with few processes, and a report"
-	@echo "make paper        the paper's experiments and all figures of the manual; INVENTORY=hosts.yml, PARTS=..., OPTIONS=--help"
-	@echo "make service-discovery  nginx behind the views of several libraries; OPTIONS=... for it"
-	@echo "make datastore    a store around a black hole, as root; OPTIONS=... for it"
-	@echo "make exclusive    who does exclusive work while faults occur, as root; OPTIONS=... for it"
-	@echo "make test         the tests"
-	@echo "make coverage     the branches of the protocol core that its own tests take"
-	@echo "make verify       the long checks; BUDGET=3600 seconds of them"
-	@echo "make failover     schedules and rapid run through kills and stops; installs Celery and Redis"
-	@echo "make web          chats behind nginx with real clients, killed workers, and the tests of channels_redis"
-	@echo "make network      processes on broken networks; needs root on Linux, iproute2 and nftables"
-	@echo "make many-hosts   benchmarks on six hosts in namespaces, over SSH; needs root on Debian or Ubuntu"
-	@echo "make kubernetes   the manifest under a real control plane; needs root on Linux, and micromamba or conda"
-	@echo "make torchrun     real training through faults, beside c10d; BACKENDS=rapid, OPTIONS=--help; needs root on Linux, and micromamba or conda"
-	@echo "make tooz         the tests of tooz, from its wheel, against the example driver; needs Linux"
-	@echo "make postgres     placement with its tables in a real PostgreSQL server; installs Debian's as root"
-	@echo "make linearizability  calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux"
-	@echo "make prometheus   a real Prometheus discovers and scrapes a cluster; tests of the alert rules"
-	@echo "make fuzz         inputs that a fuzzer makes up; FUZZ=60 seconds for each of four runs"
-	@echo "make mutants      small faults in the protocol core that the tests must find; MUTANTS=rapid/consensus"
-	@echo "make docs         the manual as a site, in build/site"
-	@echo "make reference    regenerate docs/reference from the sources"
-	@echo "make package      wheel and sdist into dist/, checked, built again, installed and tried"
-	@echo "make other-python OTHER=python3.13  that package, and some tests, under another interpreter"
-	@echo "make compat       the tests of earlier releases and upgrades from them, the oldest dependencies, packages beside the library"
-	@echo "make lint         ruff: the linter, and whether all files are formatted"
-	@echo "make format       format all files, and mend what the linter can mend itself"
-	@echo "make types        mypy, strict, and whether the types of the public API are complete"
-	@echo "make proto        generate descriptor and types of the messages anew"
-	@echo "make install      what all steps of .ci/run need, installed at once"
-	@echo "make clean        remove all that these have made"
+	@awk -F : '/^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } /^## / { text = substr($$0, 4) } \
+		/^[a-z-]+:/ && text { printf "  make %-18s %s\n", $$1, text; text = "" }' $(firstword $(MAKEFILE_LIST))
 
+##@ Everyday
+
+## the tests of the protocol core, in a minute or two; for a first change
 quick: $(VENV)/.installed-quick
 	$(BIN)/python -m pytest $(IN_PARALLEL) $(PYTEST_FLAGS) $(QUICK_TESTS) $(QUICK_LEAVES:%=--ignore=%)
 
+## all everyday tests; WORKERS=0 runs them in one process
+test: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest $(IN_PARALLEL) $(PYTEST_FLAGS)
+
+## ruff: the linter, and whether all files are formatted
+lint: $(VENV)/.installed-lint
+	$(BIN)/ruff check
+	$(BIN)/ruff format --check
+
+## format all files, and mend what the linter can mend itself
+format: $(VENV)/.installed-lint
+	$(BIN)/ruff check --fix-only
+	$(BIN)/ruff format
+
+# basedpyright looks for the package in the environment that is active
+## mypy, strict, and whether the types of the public API are complete
+types: $(VENV)/.installed-dev
+	$(BIN)/mypy
+	PATH="$(abspath $(BIN)):$$PATH" $(BIN)/python -m tests.public_types
+
+## the manual as a site, in build/site
+docs: $(VENV)/.installed-docs
+	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
+
+## regenerate docs/reference from the sources
+reference: $(VENV)/.installed-dev
+	$(BIN)/python -m docs.generate
+
+## generate descriptor and types of the messages anew
+proto: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.proto.generate
+
+## 30 processes form a cluster, 5 are killed, the others agree
 demo: $(VENV)/.installed-cli
 	$(BIN)/rapid demo --nodes 30 --kill 5
 
+# what all steps of .ci/run need, at once: uv takes seconds for what takes pip minutes
+## what all steps of .ci/run need, installed at once
+install: $(VENV)/.uv
+	$(UV) pip install --quiet --python $(BIN)/python --editable '.[all]' $(CI_GROUPS:%=--group %)
+	touch $(CI_GROUPS:%=$(VENV)/.installed-%) $(VENV)/.installed-bench $(VENV)/.installed-paper
+
+## remove all that these have made
+clean:
+	rm -rf $(VENV) build dist *.egg-info .fuzz .hypothesis .mypy_cache .pytest_cache benchmarks/peers/.build
+	find . \( -name __pycache__ -o -name .ruff_cache \) -type d -prune -exec rm -rf {} +
+
+##@ Long checks
+
+## the long cases of the tests, then random worlds; BUDGET=3600 seconds of them
+verify: $(VENV)/.installed-dev
+	began=$$(date +%s) && \
+	$(BIN)/python -m pytest -m verify --timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
+	$(BIN)/python -m pytest $(IN_PARALLEL) -m 'hypothesis and not verify' --hypothesis-profile verify \
+		--timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
+	left=$$(( $(BUDGET) - $$(date +%s) + began )) && \
+	$(BIN)/rapid simulate --seeds $(SEEDS) --jobs 2 --time-limit $$(( left > 60 ? left : 60 ))
+
+# measuring makes the longest tests slower than their usual timeout
+## the branches of the protocol core that its own tests take
+coverage: $(VENV)/.installed-dev
+	rm -rf build/coverage
+	mkdir -p build/coverage
+	$(BIN)/coverage run -m pytest $(IN_PARALLEL) --timeout 600 $(PYTEST_FLAGS) $(CORE_TESTS)
+	$(BIN)/coverage combine --quiet
+	$(BIN)/coverage json --quiet -o build/coverage/report.json
+	$(BIN)/python -m tests.branches build/coverage/report.json
+
+# what survives is compared with tests/mutation/known.toml
+## small faults in the protocol core that the tests must find; MUTANTS=rapid/consensus
+mutants: $(VENV)/.installed-mutants
+	$(BIN)/python -m tests.mutation.run --jobs $(JOBS) $(MUTANTS)
+
+# what it learns and finds is kept in .fuzz
+## inputs that a fuzzer makes up; FUZZ=60 seconds for each of four runs
+fuzz: $(VENV)/.installed-fuzz
+	$(BIN)/python -m tests.fuzz.guided codec --seconds $(FUZZ)
+	$(BIN)/python -m tests.fuzz.guided codec --drawn --seconds $(FUZZ)
+	$(BIN)/python -m tests.fuzz.guided node --seconds $(FUZZ)
+	$(BIN)/python -m tests.fuzz.guided node --drawn --seconds $(FUZZ)
+
+## schedules and rapid run through kills and stops; installs Celery and Redis
+failover: $(VENV)/.installed-failover
+	@command -v redis-server >/dev/null || \
+		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends redis-server; }
+	$(BIN)/python -m pytest -m failover $(PYTEST_FLAGS) tests/command tests/work/test_schedule.py
+
+# CHANNELS_REDIS=... is a clone of its repository, in place of a download
+## chats behind nginx with real clients, killed workers, and the tests of channels_redis
+web: $(VENV)/.installed-web
+	@for need in nginx:nginx-light chromium:chromium; do command -v $${need%:*} >/dev/null || \
+		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends $${need#*:}; }; done
+	$(BIN)/python -m pytest -m web --timeout 600 $(PYTEST_FLAGS) tests/web
+	$(BIN)/python -m tests.web.channels_redis $(CHANNELS_REDIS)
+
+# OPTIONS="--seconds 60 --seed 1" for the random faults at its end, which otherwise last ten minutes
+## processes on broken networks; needs root on Linux, iproute2 and nftables
+network: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest -m network $(PYTEST_FLAGS)
+	$(BIN)/python -m tests.network.nemesis $(OPTIONS)
+
+## benchmarks on six hosts in namespaces, over SSH; needs root on Debian or Ubuntu
+many-hosts: $(VENV)/.installed-dev $(OPENSSH)/.installed
+	OPENSSH=$(OPENSSH) $(BIN)/python -m pytest -m many_hosts --verbose --capture=no \
+		--timeout 600 $(PYTEST_FLAGS) tests/bench/hosts
+
+## the manifest under a real control plane; needs root on Linux, and micromamba or conda
+kubernetes: $(VENV)/.installed-dev kubernetes-servers
+	PATH="$(KUBERNETES)/bin:$$PATH" $(BIN)/python -m pytest -m kubernetes --exitfirst --verbose $(PYTEST_FLAGS) tests/deploy
+
+## a real Prometheus discovers and scrapes a cluster; tests of the alert rules
+prometheus: $(VENV)/.installed-dev prometheus-servers
+	PATH="$$PATH:$(PROMETHEUS)/usr/bin" $(BIN)/python -m pytest -m prometheus $(PYTEST_FLAGS) tests/deploy
+
+## placement with its tables in a real PostgreSQL server; installs Debian's as root
+postgres: $(VENV)/.installed-dev
+	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || command -v initdb >/dev/null || \
+		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends postgresql; }
+	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative
+
+# OPTIONS=--no-partitions runs without root; the histories come to build/linearizability
+## calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux
+linearizability: $(VENV)/.installed-dev
+	@for need in go:golang-go ip:iproute2 nft:nftables; do \
+		command -v $${need%:*} >/dev/null || ! command -v apt-get >/dev/null || [ "$$(id -u)" != 0 ] || \
+		{ apt-get update -qq && apt-get install -qq --yes --no-install-recommends $${need#*:}; }; done
+	$(BIN)/python -m tests.linearizability $(OPTIONS)
+
+# in a network of its own, because one of tooz's tests needs a fixed port to be closed
+## the tests of tooz, from its wheel, against the example driver; needs Linux
+tooz: $(VENV)/.installed-dev build/tooz/.installed
+	PYTHONPATH=$(abspath build/tooz) unshare --map-root-user --net \
+		sh -c 'ip link set lo up && $(BIN)/python -m tests.locking.tooz_suite $(PYTEST_FLAGS)'
+
+##@ Benchmarks
+
 # small windows and one run each: it shows only that the benchmarks work
+## every benchmark once, with few processes, and a report
 bench-smoke: $(VENV)/.installed-bench
 	mkdir -p build
 	rm -f build/bench-smoke.sqlite
@@ -127,49 +237,63 @@ bench-smoke: $(VENV)/.installed-bench
 	$(BIN)/rapid bench report build/bench-smoke.sqlite --out build/bench-smoke
 
 # see docs/benchmarking.md; the report comes to build/paper
-.PHONY: paper
+## the paper's experiments and all figures of the manual; INVENTORY=hosts.yml, PARTS=..., OPTIONS=--help
 paper: $(VENV)/.installed-paper
 	$(BIN)/python -m benchmarks.paper $(if $(INVENTORY),--inventory "$(INVENTORY)") $(addprefix --parts ,$(PARTS)) $(OPTIONS)
 
 # see benchmarks/README.md; the figures and tables come to build/applications
+## nginx behind the views of several libraries; OPTIONS=... for it
 service-discovery: $(VENV)/.installed-bench
 	$(BIN)/python -m benchmarks.applications.discovery $(OPTIONS)
 
+## a store around a black hole, as root; OPTIONS=... for it
 datastore: $(VENV)/.installed-bench
 	$(BIN)/python -m benchmarks.applications.datastore $(OPTIONS)
 
+## who does exclusive work while faults occur, as root; OPTIONS=... for it
 exclusive: $(VENV)/.installed-bench
 	$(BIN)/python -m benchmarks.exclusive.faults $(OPTIONS)
 
-test: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest $(IN_PARALLEL) $(PYTEST_FLAGS)
+## real training through faults, beside c10d; BACKENDS=rapid, OPTIONS=--help; needs root on Linux, and micromamba or conda
+torchrun: $(PYTORCH)/.installed
+	$(PYTORCH)/bin/python -m pytest --quiet --noconftest --config-file /dev/null --rootdir . -p no:cacheprovider tests/torchrun/test_handler.py
+	$(PYTORCH)/bin/python -m benchmarks.torchrun $(addprefix --backends ,$(BACKENDS)) $(OPTIONS)
 
-# measuring makes the longest tests slower than their usual timeout
-coverage: $(VENV)/.installed-dev
-	rm -rf build/coverage
-	mkdir -p build/coverage
-	$(BIN)/coverage run -m pytest $(IN_PARALLEL) --timeout 600 $(PYTEST_FLAGS) $(CORE_TESTS)
-	$(BIN)/coverage combine --quiet
-	$(BIN)/coverage json --quiet -o build/coverage/report.json
-	$(BIN)/python -m tests.branches build/coverage/report.json
+##@ Release
 
-verify: $(VENV)/.installed-dev
-	began=$$(date +%s) && \
-	$(BIN)/python -m pytest -m verify --timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
-	$(BIN)/python -m pytest $(IN_PARALLEL) -m 'hypothesis and not verify' --hypothesis-profile verify \
-		--timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
-	left=$$(( $(BUDGET) - $$(date +%s) + began )) && \
-	$(BIN)/rapid simulate --seeds $(SEEDS) --jobs 2 --time-limit $$(( left > 60 ? left : 60 ))
+## wheel and sdist into dist/
+package: $(VENV)/.uv
+	rm -rf dist
+	$(UV) build --quiet
 
-# OPTIONS="--seconds 60 --seed 1" for the random faults at its end, which otherwise last ten minutes
-network: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -m network $(PYTEST_FLAGS)
-	$(BIN)/python -m tests.network.nemesis $(OPTIONS)
+# what is built is built again elsewhere and compared; the wheel is tried where nothing of this directory is, and an
+# extra is added to it as the error messages say
+## the package, checked, built again, installed and tried
+check-package: package $(VENV)/.installed-package
+	rm -rf build/tried
+	$(BIN)/twine check --strict dist/*
+	$(BIN)/python -m tests.release.archives dist
+	$(PYTHON) -m venv build/tried
+	build/tried/bin/python -m pip --disable-pip-version-check --quiet install dist/*.whl
+	build/tried/bin/python -m pip --disable-pip-version-check --quiet install 'rapid-membership[bench]'
+	cd build/tried && bin/python -P ../../tests/release/smoke.py
+	build/tried/bin/python -P tests/release/installed_bench.py
 
-.PHONY: many-hosts
-many-hosts: $(VENV)/.installed-dev $(OPENSSH)/.installed
-	OPENSSH=$(OPENSSH) $(BIN)/python -m pytest -m many_hosts --verbose --capture=no \
-		--timeout 600 $(PYTEST_FLAGS) tests/bench/hosts
+# the wheel that `make package` has left, and the tests of what an interpreter could do otherwise
+## that package, and some tests, under another interpreter: OTHER=python3.13
+other-python: $(VENV)/.uv
+	$(UV) venv --quiet --clear --python $(OTHER) build/other
+	$(UV) pip install --quiet --python build/other/bin/python --group quick "$$(echo dist/*.whl)[analysis,cli,tls]"
+	cd build/other && bin/python -P ../../tests/release/smoke.py
+	build/other/bin/python -m pytest --quiet $(IN_PARALLEL) $(OTHER_TESTS)
+	rm -rf build/other
+
+# see docs/verification.md; OPTIONS=--brief is the short form
+## the tests of earlier releases and upgrades from them, the oldest dependencies, packages beside the library
+compat: $(VENV)/.installed-dev $(VENV)/.uv
+	$(BIN)/python -m tests.compat $(OPTIONS)
+
+# What the targets above install
 
 # the server is only unpacked, so that no service starts and no host key or account is created
 $(OPENSSH)/.installed:
@@ -184,29 +308,6 @@ $(OPENSSH)/.installed:
 	cd $(OPENSSH) && for package in *.deb; do dpkg-deb --extract $$package . && rm $$package; done
 	@touch $@
 
-.PHONY: failover
-failover: $(VENV)/.installed-failover
-	@command -v redis-server >/dev/null || \
-		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends redis-server; }
-	$(BIN)/python -m pytest -m failover $(PYTEST_FLAGS) tests/command tests/work/test_schedule.py
-
-# CHANNELS_REDIS=... is a clone of its repository, in place of a download
-.PHONY: web
-web: $(VENV)/.installed-web
-	@for need in nginx:nginx-light chromium:chromium; do command -v $${need%:*} >/dev/null || \
-		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends $${need#*:}; }; done
-	$(BIN)/python -m pytest -m web --timeout 600 $(PYTEST_FLAGS) tests/web
-	$(BIN)/python -m tests.web.channels_redis $(CHANNELS_REDIS)
-
-.PHONY: postgres
-postgres: $(VENV)/.installed-dev
-	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || command -v initdb >/dev/null || \
-		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends postgresql; }
-	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative
-
-kubernetes: $(VENV)/.installed-dev kubernetes-servers
-	PATH="$(KUBERNETES)/bin:$$PATH" $(BIN)/python -m pytest -m kubernetes --exitfirst --verbose $(PYTEST_FLAGS) tests/deploy
-
 kubernetes-servers: $(KUBERNETES)/.installed
 	@{ command -v ip && command -v nft; } >/dev/null || ! command -v apt-get >/dev/null || [ "$$(id -u)" != 0 ] || \
 		{ apt-get update -qq && apt-get install -qq --yes --no-install-recommends iproute2 nftables; }
@@ -218,32 +319,11 @@ $(KUBERNETES)/.installed:
 		kubernetes-server=$(KUBERNETES_VERSION) kubernetes-client=$(KUBERNETES_VERSION) etcd bubblewrap
 	@touch $@
 
-# OPTIONS=--no-partitions runs without root; the histories come to build/linearizability
-linearizability: $(VENV)/.installed-dev
-	@for need in go:golang-go ip:iproute2 nft:nftables; do \
-		command -v $${need%:*} >/dev/null || ! command -v apt-get >/dev/null || [ "$$(id -u)" != 0 ] || \
-		{ apt-get update -qq && apt-get install -qq --yes --no-install-recommends $${need#*:}; }; done
-	$(BIN)/python -m tests.linearizability $(OPTIONS)
-
-prometheus: $(VENV)/.installed-dev prometheus-servers
-	PATH="$$PATH:$(PROMETHEUS)/usr/bin" $(BIN)/python -m pytest -m prometheus $(PYTEST_FLAGS) tests/deploy
-
-# in a network of its own, because one of tooz's tests needs a fixed port to be closed
-.PHONY: tooz
-tooz: $(VENV)/.installed-dev build/tooz/.installed
-	PYTHONPATH=$(abspath build/tooz) unshare --map-root-user --net \
-		sh -c 'ip link set lo up && $(BIN)/python -m tests.locking.tooz_suite $(PYTEST_FLAGS)'
-
 build/tooz/.installed: examples/tooz_driver/rapid_tooz.py examples/tooz_driver/pyproject.toml
 	rm -rf build/tooz
 	$(UV) pip install --quiet --python $(BIN)/python --target build/tooz --only-binary tooz ./examples/tooz_driver \
 		tooz==9.2.0 testtools fixtures etcd3gw sysv-ipc pymemcache redis
 	@touch $@
-
-.PHONY: torchrun
-torchrun: $(PYTORCH)/.installed
-	$(PYTORCH)/bin/python -m pytest --quiet --noconftest --config-file /dev/null --rootdir . -p no:cacheprovider tests/torchrun/test_handler.py
-	$(PYTORCH)/bin/python -m benchmarks.torchrun $(addprefix --backends ,$(BACKENDS)) $(OPTIONS)
 
 $(PYTORCH)/.installed: pyproject.toml
 	@test -n "$(CONDA)" || { echo "PyTorch comes from conda-forge: install micromamba, mamba or conda" >&2; exit 1; }
@@ -262,73 +342,6 @@ $(PROMETHEUS)/.installed:
 	cd $(PROMETHEUS) && { apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; }; }
 	cd $(PROMETHEUS) && dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb
 	@touch $@
-
-# what it learns and finds is kept in .fuzz
-fuzz: $(VENV)/.installed-fuzz
-	$(BIN)/python -m tests.fuzz.guided codec --seconds $(FUZZ)
-	$(BIN)/python -m tests.fuzz.guided codec --drawn --seconds $(FUZZ)
-	$(BIN)/python -m tests.fuzz.guided node --seconds $(FUZZ)
-	$(BIN)/python -m tests.fuzz.guided node --drawn --seconds $(FUZZ)
-
-# what survives is compared with tests/mutation/known.toml
-mutants: $(VENV)/.installed-mutants
-	$(BIN)/python -m tests.mutation.run --jobs $(JOBS) $(MUTANTS)
-
-docs: $(VENV)/.installed-docs
-	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
-
-reference: $(VENV)/.installed-dev
-	$(BIN)/python -m docs.generate
-
-# what is built is built again elsewhere and compared; the wheel is tried where nothing of this directory is, and an
-# extra is added to it as the error messages say
-package: $(VENV)/.installed-package
-	rm -rf dist build/tried
-	$(UV) build --quiet
-	$(BIN)/twine check --strict dist/*
-	$(BIN)/python -m tests.release.archives dist
-	$(PYTHON) -m venv build/tried
-	build/tried/bin/python -m pip --disable-pip-version-check --quiet install dist/*.whl
-	build/tried/bin/python -m pip --disable-pip-version-check --quiet install 'rapid-membership[bench]'
-	cd build/tried && bin/python -P ../../tests/release/smoke.py
-	build/tried/bin/python -P tests/release/installed_bench.py
-
-# the wheel that `make package` has left, and the tests of what an interpreter could do otherwise
-other-python: $(VENV)/.uv
-	$(UV) venv --quiet --clear --python $(OTHER) build/other
-	$(UV) pip install --quiet --python build/other/bin/python --group quick "$$(echo dist/*.whl)[analysis,cli,tls]"
-	cd build/other && bin/python -P ../../tests/release/smoke.py
-	build/other/bin/python -m pytest --quiet $(IN_PARALLEL) $(OTHER_TESTS)
-	rm -rf build/other
-
-# see docs/verification.md; OPTIONS=--brief is the short form
-compat: $(VENV)/.installed-dev $(VENV)/.uv
-	$(BIN)/python -m tests.compat $(OPTIONS)
-
-lint: $(VENV)/.installed-lint
-	$(BIN)/ruff check
-	$(BIN)/ruff format --check
-
-format: $(VENV)/.installed-lint
-	$(BIN)/ruff check --fix-only
-	$(BIN)/ruff format
-
-# basedpyright looks for the package in the environment that is active
-types: $(VENV)/.installed-dev
-	$(BIN)/mypy
-	PATH="$(abspath $(BIN)):$$PATH" $(BIN)/python -m tests.public_types
-
-proto: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.proto.generate
-
-clean:
-	rm -rf $(VENV) build dist *.egg-info .fuzz .hypothesis .mypy_cache .pytest_cache benchmarks/peers/.build
-	find . \( -name __pycache__ -o -name .ruff_cache \) -type d -prune -exec rm -rf {} +
-
-# what all steps of .ci/run need, at once: uv takes seconds for what takes pip minutes
-install: $(VENV)/.uv
-	$(UV) pip install --quiet --python $(BIN)/python --editable '.[all]' $(CI_GROUPS:%=--group %)
-	touch $(CI_GROUPS:%=$(VENV)/.installed-%) $(VENV)/.installed-bench $(VENV)/.installed-paper
 
 $(VENV)/.uv: $(VENV)/.made
 	$(PIP) install 'uv>=0.8'

@@ -1,4 +1,4 @@
-"""What was built can be built again: run by `make package` as ``python -m tests.release.archives DIST``.
+"""What was built can be built again: `make check-package` runs ``python -m tests.release.archives DIST``.
 
 Wheel and source distribution are built again from a copy of the tree, in another directory, with other
 file times, permissions and time zone, and the wheel a third time without the source distribution between. All

@@ -1,4 +1,4 @@
-"""``rapid bench`` works outside a checkout: run by `make package` with an interpreter that has the wheel."""
+"""``rapid bench`` works outside a checkout: `make check-package` runs this with the installed wheel."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checks of `make package` find files that differ or are missing in the archives."""
+"""The checks of `make check-package` find files that differ or are missing in the archives."""
 
 from __future__ import annotations
 
