@@ -1,4 +1,4 @@
-"""What `import rapid` gives, and what it costs."""
+"""What `import rapid` gives, and what it costs. ``tests/release/test_surface.py`` guards released names."""
 
 from __future__ import annotations
 
@@ -7,82 +7,9 @@ import sys
 
 import rapid
 
-SURFACE = {
-    "BindError",
-    "CallError",
-    "Change",
-    "Changes",
-    "Cluster",
-    "ClusterId",
-    "ConfigurationError",
-    "ConsecutiveDetector",
-    "Endpoint",
-    "EndpointError",
-    "Evicted",
-    "FailureDetector",
-    "FencingToken",
-    "HandlerError",
-    "HashRing",
-    "HeldLock",
-    "JoinError",
-    "Lease",
-    "LeaseLost",
-    "LeaveTimeout",
-    "LockStatus",
-    "LockToken",
-    "Member",
-    "MemberState",
-    "MemberStatus",
-    "MetadataError",
-    "MissingExtraError",
-    "NodeId",
-    "NotExecuted",
-    "OtherClusterFound",
-    "OutcomeUnknown",
-    "Overloaded",
-    "PhiAccrualDetector",
-    "PlacementError",
-    "QuorumError",
-    "QuorumLost",
-    "QuorumRestored",
-    "RapidError",
-    "RejoinDelayed",
-    "RejoinFailed",
-    "Removal",
-    "RingChange",
-    "ScheduleStatus",
-    "Settings",
-    "SettingsError",
-    "StateError",
-    "StateFileError",
-    "TLS",
-    "TLSError",
-    "TokenError",
-    "View",
-    "ViewChange",
-    "ViewGap",
-    "WaitTimeout",
-    "WindowedDetector",
-    "WireError",
-    "WorkStatus",
-    "blocking",
-    "discovery",
-    "locks",
-    "messages",
-    "moved_keys",
-    "schedule",
-    "shards",
-    "singleton",
-}
-
-
-def test_the_public_names_are_exactly_these() -> None:
-    # their order is the linter's
-    assert sorted(rapid.__all__) == sorted(SURFACE)
-
 
 def test_dir_lists_the_public_names_and_no_others() -> None:
-    assert [name for name in dir(rapid) if not name.startswith("__")] == sorted(SURFACE)
+    assert [name for name in dir(rapid) if not name.startswith("__")] == sorted(rapid.__all__)
 
 
 def test_every_public_name_exists_and_has_a_docstring() -> None:

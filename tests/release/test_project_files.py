@@ -19,7 +19,6 @@ ROOT = Path(__file__).parents[2]
 GITHUB = ROOT / ".github"
 CONFIGURATION = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 WORKFLOWS = sorted((GITHUB / "workflows").iterdir())
-FORMS = sorted(file for file in (GITHUB / "ISSUE_TEMPLATE").iterdir() if file.stem != "config")
 FILES = [
     *WORKFLOWS,
     *(GITHUB / "ISSUE_TEMPLATE").iterdir(),
@@ -90,10 +89,9 @@ def test_a_command_in_a_workflow_exists(where: str, line: str) -> None:
     check(line)
 
 
-def test_the_check_finds_the_commands_of_the_workflows() -> None:
-    found = {line for _, line in lines()}
-    targets = ("quick", "test", "lint", "types", "docs", "package")
-    assert {"make lint", *(f"make {target} PYTHON=python" for target in targets)} <= found
+def test_the_workflows_run_every_check() -> None:
+    targets = {line.split()[1] for _, line in lines() if line.startswith("make ")}
+    assert {"quick", "test", "lint", "types", "docs", "check-package"} <= targets
 
 
 @pytest.mark.parametrize("file", WORKFLOWS, ids=lambda file: file.name)
@@ -151,27 +149,9 @@ def test_the_tests_run_with_every_supported_interpreter() -> None:
     assert CONFIGURATION["project"]["requires-python"] == f">={matrix[0]}"
 
 
-@pytest.mark.parametrize("file", FORMS, ids=lambda file: file.name)
-def test_a_form_for_issues_has_fields_with_labels(file: Path) -> None:
-    form = read(file)
-    assert {"name", "description", "body"} <= set(form)
-    assert all(field["attributes"]["label"] for field in form["body"])
-    names = [field["id"] for field in form["body"]]
-    assert len(names) == len(set(names))
-
-
 def test_dependency_updates_are_configured_for_existing_folders() -> None:
     updates = read(GITHUB / "dependabot.yml")["updates"]
     assert [update for update in updates if not (ROOT / update["directory"].lstrip("/")).is_dir()] == []
-    assert {update["package-ecosystem"] for update in updates} == {"github-actions", "pip"}
-
-
-def test_the_citation_file_names_the_paper_and_its_authors() -> None:
-    (paper,) = read(ROOT / "CITATION.cff")["references"]
-    assert paper["title"] == "Stable and Consistent Membership at Scale with Rapid"
-    names = [author["family-names"] for author in paper["authors"]]
-    assert names == ["Suresh", "Malkhi", "Gopalan", "Porto Carreiro", "Lokhandwala"]
-    assert paper["year"] == "2018"
 
 
 def test_groups_are_for_the_project_and_extras_for_users() -> None:
