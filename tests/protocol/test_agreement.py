@@ -16,7 +16,7 @@ from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.messages import Decided, GossipBatch, Message
 from rapid.protocol.outputs import Send
 from rapid.settings import Settings
-from rapid.simulation.scenarios import coordinator_crash
+from tests.simulation.scenarios import coordinator_crash
 
 from .harness import agree, at, view
 from .scripted_network import ScriptedNetwork, without_votes

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from rapid.protocol.outputs import QuorumLost
-from rapid.simulation.scenarios import stable_cluster, version
+from rapid.simulation.scenarios import stable_cluster
+from tests.simulation.scenarios import version
 
 MANY = 12
 SEEDS = range(1, 5)

@@ -10,7 +10,8 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import Left
 from rapid.settings import Settings
 from rapid.simulation import World
-from rapid.simulation.scenarios import stable_cluster, version
+from rapid.simulation.scenarios import stable_cluster
+from tests.simulation.scenarios import version
 
 LAN = Settings.lan()
 

@@ -8,7 +8,8 @@ import pytest
 
 from rapid.settings import Settings
 from rapid.simulation import World
-from rapid.simulation.scenarios import stable_cluster, version
+from rapid.simulation.scenarios import stable_cluster
+from tests.simulation.scenarios import version
 
 LAN = Settings.lan()
 

@@ -9,7 +9,7 @@ import pytest
 
 from rapid.protocol.messages import UpdateRequest
 from rapid.simulation import ANY, Link
-from rapid.simulation.scenarios import version
+from tests.simulation.scenarios import version
 
 from .voting import at, expect_size, mixed_cluster, process, roles, view, voters
 

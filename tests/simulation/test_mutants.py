@@ -19,7 +19,7 @@ from rapid.settings import Settings
 from rapid.simulation import ANY, InvariantViolation, Link, World, state_size
 from rapid.simulation.random_worlds.by_seed import run_seed
 from rapid.simulation.random_worlds.random_faults import RandomFaults
-from rapid.simulation.scenarios import coordinator_crash, expect_no_change, rack_loss, stable_cluster, version
+from rapid.simulation.scenarios import stable_cluster
 from tests.protocol import test_agreement as agreement
 from tests.protocol import test_regressions as regressions
 from tests.protocol import test_voters
@@ -28,6 +28,7 @@ from tests.protocol.epoch import test_convergecast as trees
 from tests.protocol.harness import Net, at, view
 from tests.protocol.join import test_join_attempt
 from tests.protocol.recovery import test_force_new_cluster
+from tests.simulation.scenarios import coordinator_crash, expect_no_change, rack_loss, version
 
 from . import mutants, tree_mutants, voting_mutants
 from .mutants import Mutant

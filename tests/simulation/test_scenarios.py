@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from rapid.simulation import ScenarioError, scenarios
+from rapid.simulation import ScenarioError
+from rapid.simulation.scenarios import minority
+from tests.simulation import scenarios
 
 verify = pytest.mark.verify
 SEEDS = range(1, 4)
@@ -71,7 +73,7 @@ def test_half_of_20_members_crash_and_the_rest_say_so() -> None:
 )
 @pytest.mark.parametrize("part", [0.1, 0.4])
 def test_a_minority_that_is_cut_off_says_so_in_time(n: int, part: float) -> None:
-    scenarios.minority(n, part=part)
+    minority(n, part=part)
 
 
 @pytest.mark.each_value

@@ -17,8 +17,9 @@ from rapid.protocol.epoch.convergecast import find_parent, find_root
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Decided, GossipBatch
 from rapid.settings import Settings
-from rapid.simulation.scenarios import sample_running, stable_cluster, version
+from rapid.simulation.scenarios import sample_running, stable_cluster
 from tests.protocol.builders import configuration, new_context
+from tests.simulation.scenarios import version
 
 VIEW = Configuration.of(
     ClusterId(bytes(16)),
