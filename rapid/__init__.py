@@ -1,5 +1,6 @@
 """Rapid: stable and consistent cluster membership at scale."""
 
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from rapid import deprecated
@@ -73,40 +74,31 @@ if TYPE_CHECKING:
     from rapid.work.shards import shards
     from rapid.work.singleton import singleton
 else:
+    # Loaded at their first use, so that the core can be imported without asyncio. PyInstaller finds the
+    # modules by the statements above.
+    _LAZY = {
+        "Changes": "rapid.runtime.feed:Changes",
+        "Cluster": "rapid.cluster:Cluster",
+        "HeldLock": "rapid.locking.request:HeldLock",
+        "Lease": "rapid.runtime.lease:Lease",
+        "LockStatus": "rapid.views.lock_status:LockStatus",
+        "ScheduleStatus": "rapid.work.schedule_status:ScheduleStatus",
+        "TLS": "rapid.transport.tls:TLS",
+        "blocking": "rapid.blocking",
+        "discovery": "rapid.discovery",
+        "locks": "rapid.locking.block:locks",
+        "messages": "rapid.messaging.block:messages",
+        "schedule": "rapid.work.schedule:schedule",
+        "shards": "rapid.work.shards:shards",
+        "singleton": "rapid.work.singleton:singleton",
+    }
 
-    def __getattr__(name: str) -> object:  # noqa: C901 - plain imports, which bundlers can follow
-        # asyncio is loaded by those who use it: the core is imported without
-        if name == "discovery":
-            import rapid.discovery as found
-        elif name == "Cluster":
-            from rapid.cluster import Cluster as found
-        elif name == "blocking":
-            import rapid.blocking as found
-        elif name == "locks":
-            from rapid.locking.block import locks as found
-        elif name == "HeldLock":
-            from rapid.locking.request import HeldLock as found
-        elif name == "LockStatus":
-            from rapid.views.lock_status import LockStatus as found
-        elif name == "messages":
-            from rapid.messaging.block import messages as found
-        elif name == "schedule":
-            from rapid.work.schedule import schedule as found
-        elif name == "ScheduleStatus":
-            from rapid.work.schedule_status import ScheduleStatus as found
-        elif name == "shards":
-            from rapid.work.shards import shards as found
-        elif name == "singleton":
-            from rapid.work.singleton import singleton as found
-        elif name == "Lease":
-            from rapid.runtime.lease import Lease as found
-        elif name == "Changes":
-            from rapid.runtime.feed import Changes as found
-        elif name == "TLS":
-            from rapid.transport.tls import TLS as found
-        else:
+    def __getattr__(name: str) -> object:
+        if name not in _LAZY:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        globals()[name] = found
+        path, _, attribute = _LAZY[name].partition(":")
+        module = import_module(path)
+        found = globals()[name] = getattr(module, attribute) if attribute else module
         return found
 
     def __dir__() -> list[str]:
@@ -184,3 +176,4 @@ __all__ = [
 
 
 deprecated.install(__name__)
+deprecated.moved.install(Settings, MemberState)

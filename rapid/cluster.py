@@ -209,7 +209,6 @@ class Cluster:
         A member with ``state`` is only closed, however the block ends, and stays a member: call :meth:`leave`
         in the block where it should leave.
         """
-        """End with the application's ``with`` block, which ``error`` has ended, if any."""
         if not self._is_mine:
             return
         if isinstance(error, GeneratorExit):
@@ -388,8 +387,8 @@ class Cluster:
         """Change this member's metadata, or whether it votes.
 
         The members agree on it as they do on a join, so that all of them see it in the same view, with the
-        leaders and rings that follow from it. It is for what people decide by, such as a role, a zone, a
-        weight or that the member is draining, and not for load figures: each update is a view change for all.
+        leaders and rings that follow from it. Use it for rarely changing attributes, such as a role, a zone,
+        a weight or that the member is draining. Do not use it for load figures: each update is a view change.
 
         While the quorum is lost, this waits for it. The member goes on asking for the update after a timeout
         and a cancellation, too. If it is evicted meanwhile, it joins again with the update. Of several
@@ -569,7 +568,7 @@ class Cluster:
     def stats(self) -> Counter[str]:
         """Counters of what was sent, received, dropped and rejected, by name. This is a copy."""
         self._require_same_process()
-        counts = self._run.counts() if self._run is not None else Counter[str]()
+        counts = deprecated.Counts(self._run.counts() if self._run is not None else {})
         if failed := self._feed.callbacks_failed:
             counts["callbacks_failed"] = failed
         return counts

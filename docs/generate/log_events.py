@@ -45,8 +45,14 @@ def _logged_in(file: Path) -> Iterator[Logged]:
         match node:
             case ast.Call(func=ast.Attribute(value=ast.Name(id="log"), attr=method)) if method in NO_EVENTS:
                 continue
-            case ast.Call(func=ast.Attribute(value=ast.Name(id="log"), attr=method), args=[*level, argument]):
-                if method == "report":  # its first argument is the level, such as logging.ERROR
+            case ast.Call(args=[ast.Name(id="level"), ast.Name(id="event")]):
+                continue  # a method that passes its caller's event on
+            case ast.Call(
+                func=ast.Attribute(value=ast.Name(id="log"), attr=method)
+                | ast.Attribute(attr="_report_limited" as method),
+                args=[*level, argument],
+            ):
+                if level:  # such as logging.ERROR
                     method = ast.unparse(level[0]).rpartition(".")[2].lower()
                 match argument:
                     case ast.Constant(value=str(event)):

@@ -247,7 +247,7 @@ class Admin:
             )
         run, _, number = request.headers.get("last-event-id", "").partition("-")
         known = run == self._run and number.isascii() and number.isdigit() and len(number) < 16
-        after = int(number) if known and self._events.holds(int(number)) else None
+        after = int(number) if known and self._events.can_resume(int(number)) else None
         return _EventStream(self, self._stream(after))
 
     async def update(self, request: Request) -> Response:

@@ -33,7 +33,7 @@ class Events:
         self._closed = True
         self._wake()
 
-    def holds(self, after: int) -> bool:
+    def can_resume(self, after: int) -> bool:
         """Whether all reports after this number can still be read."""
         return self.last - len(self._reports) <= after <= self.last
 

@@ -138,7 +138,7 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
             if self._rules is not None:
                 await asyncio.to_thread(self._rules.validate)
                 # the offer makes this member eligible; planning needs no lease, so it does not wait for one
-                offer = singleton(self._member, _hold_office, name=self._planner.solver_name, exclusive=True)
+                offer = singleton(self._member, _stay_solver, name=self._planner.solver_name, exclusive=True)
                 await stack.enter_async_context(offer)
                 loops.append(self._planner.lead)
             await super().__aenter__()
@@ -179,7 +179,7 @@ def _create_rules(
     return Rules(os.fspath(database), policy, columns, deadline)
 
 
-async def _hold_office(token: FencingToken) -> None:
+async def _stay_solver(token: FencingToken) -> None:
     await asyncio.Event().wait()
 
 

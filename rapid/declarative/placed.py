@@ -17,7 +17,7 @@ from rapid.log import log
 from rapid.views.hashing import Key
 from rapid.views.view import View
 
-PATIENCE = 5.0
+WARN_AFTER = 5.0
 """Seconds without a plan after which a member warns. It warns again each time the wait has doubled."""
 SERVER_INTERVAL = 0.1
 """The least seconds between two polls of a PostgreSQL server, each of which opens a connection."""
@@ -96,10 +96,10 @@ class Placed(Generic[Key]):
         Raises:
             StateError: The database cannot be read, or has no placement of this table.
         """
-        began, patience = monotonic(), PATIENCE
+        began, warn_after = monotonic(), WARN_AFTER
         while isinstance(found := await asyncio.to_thread(self._read, view), str):
-            if (waited := monotonic() - began) >= patience:
-                patience = 2 * waited
+            if (waited := monotonic() - began) >= warn_after:
+                warn_after = 2 * waited
                 log.report(
                     WARNING,
                     "the database has no plan for this view, so shards have no worker",

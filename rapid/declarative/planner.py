@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from xxhash import xxh3_64_hexdigest
 
-from rapid.declarative.placed import PATIENCE
+from rapid.declarative.placed import WARN_AFTER
 from rapid.declarative.published import Progress, Published, decode_error, encode_error, encode_plan
 from rapid.errors import RapidError, StateError, WaitTimeout
 from rapid.log import log
@@ -180,7 +180,7 @@ class Planner:
         view: View | None = self._cluster.view
         while view is not None:
             if (problem := self.find_problem(view)) != known:
-                known, warn_at = problem, inf if problem is None else monotonic() + PATIENCE
+                known, warn_at = problem, inf if problem is None else monotonic() + WARN_AFTER
             if monotonic() >= warn_at:
                 log.report(
                     WARNING, "placed shards have no current plan", placement=self._name, reason=problem

@@ -1,4 +1,4 @@
-"""The names of earlier releases that have a successor. No other module knows them.
+"""The names of earlier releases that have a successor. Only this package lists them.
 
 A module with such names ends with ``deprecated.install(__name__)``. Using one gives a ``DeprecationWarning``
 that names its successor. Type checkers see only the successors.
@@ -15,7 +15,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import wraps
 from typing import Any
 
-from rapid.deprecated import moved, names
+from rapid.deprecated import moved as moved
+from rapid.deprecated import names
 
 _PACKAGE = __name__.partition(".")[0]
 
@@ -34,13 +35,6 @@ def install(module_name: str) -> None:
             target.__init__ = _accept_arguments(target.__init__, name, arguments)  # type: ignore[misc]  # the class is patched on purpose
         else:
             namespace[name] = _accept_arguments(target, name, arguments)
-    if module_name == "rapid":
-        moved.install(namespace)
-    elif module_name == "rapid.cluster":
-        stats = namespace["Cluster"].stats
-        namespace["Cluster"].stats = property(_return_counts(stats.fget), doc=stats.__doc__)
-    elif module_name == "rapid.simulation":
-        _extend_world(namespace["World"])
 
 
 def setting(name: str) -> str:
@@ -93,7 +87,7 @@ class Counts(Counter[str]):
         from rapid.deprecated.counters import SUCCESSORS
 
         if key in SUCCESSORS:
-            _warn(f"the counter {key!r}", repr(SUCCESSORS[key]))
+            warn(f"the counter {key!r}", repr(SUCCESSORS[key]))
         return SUCCESSORS.get(key, key)
 
 
@@ -108,7 +102,7 @@ class _Alias:
         # tools that inspect a class read all its attributes, but an enumeration's members are used that way
         if instance is None and not self._new.isupper():
             return self
-        _warn(self._old, f"{owner.__name__}.{self._new}")
+        warn(self._old, f"{owner.__name__}.{self._new}")
         return getattr(owner if instance is None else instance, self._new)
 
 
@@ -120,7 +114,7 @@ def _module_getattr(
             successor = names.ADVICE.get(renamed[name]) or renamed[name].replace(":", ".")
             # `from module import name` looks a name up twice, first from within importlib
             if not sys._getframe(1).f_code.co_filename.startswith("<frozen importlib"):
-                _warn(f"{module_name}.{name}", successor)
+                warn(f"{module_name}.{name}", successor)
             return _resolve(renamed[name])
         if fallback is None:
             raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
@@ -142,38 +136,18 @@ def _accept_arguments(function: Callable[..., Any], name: str, renamed: Mapping[
             # dataclasses.replace passes every field, so there the deprecated name must win
             if renamed[old] in arguments and name != "Settings":
                 raise TypeError(f"{name}() got both {old} and {renamed[old]}; give only {renamed[old]}")
-            _warn(f"{name}({old}=)", f"{renamed[old]}=")
+            warn(f"{name}({old}=)", f"{renamed[old]}=")
             arguments[renamed[old]] = arguments.pop(old)
         return function(*positional, **arguments)
 
     return call
 
 
-def _return_counts(function: Callable[[Any], Counter[str]]) -> Callable[[Any], Counts]:
-    return wraps(function)(lambda self: Counts(function(self)))
-
-
-def _extend_world(world: Any) -> None:
-    initialize = world.__init__
-
-    @wraps(initialize)
-    def create(self: Any, *positional: Any, **arguments: Any) -> None:
-        initialize(self, *positional, **arguments)
-        # the world's parts share this object, so it cannot be replaced
-        self.counts.__class__ = Counts
-
-    def quorum_lives(self: Any) -> bool:
-        _warn("World.quorum_lives()", "World.has_quorum(world.newest)")
-        return self.newest is None or not self.newest.size or bool(self.has_quorum(self.newest))
-
-    world.__init__, world.stats, world.quorum_lives = create, _return_counts(world.stats), quorum_lives
-
-
 def _status_of(cluster: Any) -> Any:
     return cluster.status
 
 
-def _warn(old: str, new: str) -> None:
+def warn(old: str, new: str) -> None:
     """Warn at the line of the application, since Python shows the warning depending on that module."""
     frame, level = sys._getframe(), 1
     while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] in (_PACKAGE, "dataclasses"):

@@ -7,7 +7,7 @@ gives no warning: the owner of a stored pickle has nothing to correct.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import fields
 from importlib import import_module
 from importlib.machinery import ModuleSpec
@@ -59,11 +59,11 @@ class _Forwarder:
         vars(module).update(public, **{old: public[new] for old, new in renamed.items() if new in public})
 
 
-def install(package: Mapping[str, Any]) -> None:
-    """Forward the former modules, and let the package's classes read the values of 0.0.1."""
+def install(settings: Any, member_state: Any) -> None:
+    """Forward the former modules, and let these two classes read the values of 0.0.1."""
     sys.meta_path.append(_Forwarder())
-    package["Settings"].__setstate__ = _accept_first_settings(package["Settings"].__setstate__)
-    package["MemberState"]._missing_ = classmethod(_find_first_state)
+    settings.__setstate__ = _accept_first_settings(settings.__setstate__)
+    member_state._missing_ = classmethod(_find_first_state)
 
 
 def _accept_first_settings(set_state: Callable[[Any, Any], None]) -> Callable[[Any, Any], None]:

@@ -53,7 +53,7 @@ class Feed:
         """Whether ``leave()`` was called. The member may still be handing off its work."""
         self.leaving: bool = False
         """Whether the hand-off is over, so that readers with priority (singletons) must end."""
-        self.held: bool = False
+        self.paused: bool = False
         """Whether the node's present input may publish more changes. Readers with priority wait for all."""
         self.error: BaseException | None = None
         self.callbacks_failed: int = 0
@@ -96,15 +96,15 @@ class Feed:
             for reader in tuple(self._readers):
                 reader.put(change)
 
-    def hold(self) -> None:
-        """Make readers with priority wait until :meth:`release`, also those that enter meanwhile."""
+    def pause(self) -> None:
+        """Make readers with priority wait until :meth:`resume`, also those that enter meanwhile."""
         with self.lock:
-            self.held = True
+            self.paused = True
 
-    def release(self) -> None:
+    def resume(self) -> None:
         """Let readers with priority go on. Idempotent."""
         with self.lock:
-            self.held = False
+            self.paused = False
             self.wake()
 
     @property
@@ -140,7 +140,7 @@ class Feed:
         """Close the feed. Readers end after the changes that they already have, with ``error`` if given."""
         with self.lock:
             self.closed = True
-            self.held = False
+            self.paused = False
             self.error = error
             self.wake()
 
@@ -251,7 +251,7 @@ class Reader:
         if self._first and self.released < self._taken:
             self.released = self._taken
             feed.wake_followers()
-        if self._closed or not self._waiting or (self._first and (feed.leaving or feed.held)):
+        if self._closed or not self._waiting or (self._first and (feed.leaving or feed.paused)):
             return None
         number, change = self._waiting[0]
         if not self._first and number > feed.released:

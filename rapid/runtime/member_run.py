@@ -252,8 +252,8 @@ class MemberRun:
             self.lease.on_installed(event)
         if change is not None:
             # singletons wait for all changes of this input: a lost quorum may follow a view
-            self._feed.hold()
-            self._driver.call(self._feed.release)
+            self._feed.pause()
+            self._driver.call(self._feed.resume)
             self._feed.publish(change, confirmed=not isinstance(event, Installed) or event.confirmed)
         if isinstance(event, Installed) and isinstance(change, ViewChange | ViewGap):
             self._lifecycle.view_changed(change)
@@ -318,8 +318,8 @@ class MemberRun:
         # the cluster may have overruled a vote: then the node has nothing more to ask for
         newest = node.configuration is not None and str(node.configuration.digest) == view.digest
         is_settled = newest and node.wanted is None
-        held = [at for at, update in enumerate(asked) if is_settled or update.is_in(me)]
-        for update in asked[: held[-1] + 1 if held else 0]:
+        stored = [at for at, update in enumerate(asked) if is_settled or update.is_in(me)]
+        for update in asked[: stored[-1] + 1 if stored else 0]:
             self._updates.remove(update)
             _resolve(update.done, view)
 

@@ -49,7 +49,7 @@ class Handlers(Generic[Key]):
         job = self._block.job
         if job.handle is None:
             return lambda: None
-        return self._block.client.member.calls.serve(call_service(job.kind, job.name), self._answer)
+        return self._block.member.calls.serve(call_service(job.kind, job.name), self._answer)
 
     async def _answer(self, sender: Endpoint, data: bytes) -> bytes:
         block, request = self._block, Request.decode(data)

@@ -81,7 +81,7 @@ class LoopBlock:
 
     def _run(self) -> None:
         try:
-            asyncio.run(self._hold_block())
+            asyncio.run(self._stay_in_block())
         except BaseException as error:
             if not self._entered.done():
                 self._entered.set_exception(error)
@@ -91,7 +91,7 @@ class LoopBlock:
         else:
             self._ended.set_result(None)
 
-    async def _hold_block(self) -> None:
+    async def _stay_in_block(self) -> None:
         async with self._block:
             end = asyncio.Event()
             self._end = asyncio.get_running_loop(), end

@@ -73,8 +73,8 @@ class PlacedChanges(Generic[Key]):
                 self._give_up_at = clock() + self._job.hung_after
             waits: list[asyncio.Future[Any]] = [self._next, *filter(None, [self._placing])]
             is_outdated = len(self._views) > 1
-            patience = max(0.0, self._give_up_at - clock()) if is_outdated else None
-            await asyncio.wait(waits, timeout=patience, return_when=asyncio.FIRST_COMPLETED)
+            timeout = max(0.0, self._give_up_at - clock()) if is_outdated else None
+            await asyncio.wait(waits, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
             if self._next.done():
                 done, self._next = self._next, None
                 if not self._queue(change := done.result()):

@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 
 CHECK_INTERVAL = 1.0
 """The most seconds between two checks of a block."""
-PATIENCE = 3
+GRACE = 3
 """Intervals for which a problem must last before it is reported, so that a hand-off raises no warning."""
-LEASE_PATIENCE = 10
+LEASE_GRACE = 10
 """The same for a missing lease, beyond the time for which a new cluster withholds it."""
 MESSAGES = 10
 """The most messages of one kind between two checks. The counters count all."""
@@ -35,7 +35,7 @@ class Reporter:
     def __init__(self, block: BlockState[Any]) -> None:
         self._block = block
         self._name = str(block.job)
-        self._member = block.client.member
+        self._member = block.member
         self._interval = min(CHECK_INTERVAL, block.job.hung_after / 4)
         self._unanswered = 0
         """Checks in a row that the event loop has not answered. A stopped process counts none."""
@@ -55,17 +55,14 @@ class Reporter:
         """End the periodic checks."""
         self._stopped = True
         self._report_flood()
-        self._member.call(
-            lambda: self._block.client.report_hang(self, None)
-        )  # after a check that is under way
+        # on the library's thread, so that it follows a check that is under way
+        self._member.call(lambda: self._block.client.report_hang(self, None))
 
     # events
 
     def failed(self, item: object, error: Exception, failures: int) -> None:
-        if self._is_flooded("failed"):
-            return
         if self._block.job.kind == "shards":
-            log.report(
+            self._report_limited(
                 ERROR,
                 "a shard failed and is run again",
                 block=self._name,
@@ -74,7 +71,7 @@ class Reporter:
                 exc_info=error,
             )
         if self._takes_singleton_events:
-            log.report(
+            self._report_limited(
                 ERROR,
                 "a singleton failed and is run again",
                 singleton=item,
@@ -83,10 +80,8 @@ class Reporter:
             )
 
     def failed_at_end(self, item: object, error: Exception) -> None:
-        if self._is_flooded("failed_at_end"):
-            return
         if self._block.job.kind == "shards":
-            log.report(
+            self._report_limited(
                 ERROR,
                 "a shard failed at the end of its term",
                 block=self._name,
@@ -94,7 +89,9 @@ class Reporter:
                 exc_info=error,
             )
         if self._takes_singleton_events:
-            log.report(ERROR, "a singleton failed at the end of its term", singleton=item, exc_info=error)
+            self._report_limited(
+                ERROR, "a singleton failed at the end of its term", singleton=item, exc_info=error
+            )
 
     @property
     def _takes_singleton_events(self) -> bool:
@@ -120,9 +117,9 @@ class Reporter:
 
     def handler_failed(self, item: object, error: Exception) -> None:
         self._member.count("calls_failed")
-        if self._is_flooded("handler_failed"):
-            return
-        log.report(ERROR, "the handler of a call failed", block=self._name, item=str(item), exc_info=error)
+        self._report_limited(
+            ERROR, "the handler of a call failed", block=self._name, item=str(item), exc_info=error
+        )
 
     def placement_failed(self, version: int, error: Exception) -> None:
         self._member.count("work_failures")
@@ -140,24 +137,20 @@ class Reporter:
 
     def drain_failed(self, item: object, error: Exception) -> None:
         self._member.count("work_failures")
-        if self._is_flooded("drain_failed"):
-            return
-        log.report(ERROR, "a drain has failed", block=self._name, item=str(item), exc_info=error)
+        self._report_limited(ERROR, "a drain has failed", block=self._name, item=str(item), exc_info=error)
 
     def drain_cut(self, item: object, *, timed_out: bool) -> None:
         self._member.count("drains_cut")
-        if self._is_flooded("drain_cut"):
-            return
         seconds = self._block.job.handoff_timeout
         reason = f"handoff_timeout is {seconds:g} s" if timed_out else "the lease has ended"
-        log.report(WARNING, "a drain was cut short", block=self._name, item=str(item), reason=reason)
+        self._report_limited(
+            WARNING, "a drain was cut short", block=self._name, item=str(item), reason=reason
+        )
 
     def save_failed(self, item: object, error: Exception) -> None:
         self._member.count("work_failures")
         self._member.count("handoffs_failed")
-        if self._is_flooded("save_failed"):
-            return
-        log.report(
+        self._report_limited(
             ERROR,
             "save has failed, and the next owner gets no state",
             block=self._name,
@@ -180,9 +173,7 @@ class Reporter:
         job = self._block.job
         if job.exclusive:
             self._member.count("exclusive_overruns")
-            if self._is_flooded("overran"):
-                return
-            log.report(
+            self._report_limited(
                 ERROR,
                 "exclusive work goes on after the lease has ended: another member may do the same",
                 block=self._name,
@@ -216,10 +207,11 @@ class Reporter:
         self._reasons.add(reason)
         return is_new
 
-    def _is_flooded(self, kind: str) -> bool:
-        """Count a message about an item, and return whether there were too many since the last check."""
-        self._messages[kind] += 1
-        return self._messages[kind] > MESSAGES
+    def _report_limited(self, level: int, event: str, **fields: Any) -> None:
+        """Report a problem of one item. Thousands of items may have it at once, so most are only counted."""
+        self._messages[event] += 1
+        if self._messages[event] <= MESSAGES:
+            log.report(level, event, **fields)
 
     def _report_flood(self) -> None:
         self._reasons.clear()
@@ -273,8 +265,8 @@ class Reporter:
     def _check(self) -> None:
         """Warn once of each problem that lasts."""
         block = self._block
-        patience = LEASE_PATIENCE + embargo_time(block.client.settings) / CHECK_INTERVAL
-        if self._lasts("lease", bool(block.owned) and not block.has_lease and not block.paused, patience):
+        grace = LEASE_GRACE + embargo_time(block.client.settings) / CHECK_INTERVAL
+        if self._lasts("lease", bool(block.owned) and not block.has_lease and not block.paused, grace):
             reason = (
                 "no majority answers, another cluster outranks this one, or members of an older release have "
                 "another settings.lease"
@@ -285,17 +277,17 @@ class Reporter:
         if view is not self._checked[0]:
             self._checked = view, _find_problems(block, view)
         missing, other_lists, other_leases = self._checked[1]
-        if self._lasts("workers", bool(missing), PATIENCE):
+        if self._lasts("workers", bool(missing), GRACE):
             reason = explain_no_owner(block.job, view)
             log.report(WARNING, "items have no worker", block=self._name, items=missing, reason=reason)
-        if self._lasts("lists", bool(other_lists), PATIENCE):
+        if self._lasts("lists", bool(other_lists), GRACE):
             log.report(
                 WARNING,
                 "members differ in their shards, so some may have no worker",
                 block=self._name,
                 differing=other_lists,
             )
-        if self._lasts("leases", bool(other_leases), PATIENCE):
+        if self._lasts("leases", bool(other_leases), GRACE):
             log.report(
                 WARNING,
                 "members differ in their lease, and all hold the shortest one",
@@ -303,10 +295,10 @@ class Reporter:
                 differing=other_leases,
             )
 
-    def _lasts(self, problem: str, present: bool, patience: float) -> bool:
-        """Count a check, and return whether the problem has just outlasted the patience."""
+    def _lasts(self, problem: str, present: bool, grace: float) -> bool:
+        """Count a check, and return whether the problem has just outlasted the grace."""
         checks = self._lasting[problem] = self._lasting.get(problem, 0) + 1 if present else 0
-        return checks == round(patience * CHECK_INTERVAL / self._interval)
+        return checks == round(grace * CHECK_INTERVAL / self._interval)
 
 
 def _find_problems(block: BlockState[Any], view: View) -> tuple[str, str, str]:

@@ -223,7 +223,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             rule, job = self._ticks.rule, self._job.name
             await self._store(None, Progress(now, "", False, VERSION, rule, job, find_era(view), now))
             return 0.0
-        self._defers = await self._defer_to_holder(stored)
+        self._defers = await self._defer_to_owner(stored)
         if self._defers:
             return inf
         if self._must_start(stored, now):
@@ -315,7 +315,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             self._singleton.show_hang(hung=False)
             self._show_problem("hang", None)
 
-    async def _defer_to_holder(self, record: Progress) -> bool:
+    async def _defer_to_owner(self, record: Progress) -> bool:
         """Return whether the name belongs to another member, and then have the views prefer the others.
 
         That member has the job of the record, and either this one has another job, or it still runs the

@@ -53,7 +53,9 @@ class BlockState(Generic[Key]):
         self.client = client
         self.job = job
         self.offer = offer
-        self.clock = client.member.environment.clock
+        self.member = client.member
+        """For calls, counters and the block's identity. ``client`` is for the lease and the offers."""
+        self.clock = self.member.environment.clock
         self.loop = asyncio.get_running_loop()
         self.context = contextvars.copy_context()
         self.view: View | None = None
@@ -104,9 +106,9 @@ class BlockState(Generic[Key]):
         self, view: View, table: Table[Key], lose: Callable[[list[Key], Loss], None], *, skipped: bool
     ) -> None:
         """Take a view and its table. ``lose`` gets the lost items before any thread can see a later lease."""
-        job, endpoint = self.job, self.client.member.endpoint
+        job, endpoint = self.job, self.member.endpoint
         me = view.member(endpoint)
-        works = job.works and not self.stopped and me is not None and me.node_id == self.client.member.node_id
+        works = job.works and not self.stopped and me is not None and me.node_id == self.member.node_id
         items = [item for item, owner in table.items() if owner == endpoint] if works else []
         handoffs = self._find_handoffs(view)
         self._granted = 0.0 if me is None else min(job.handoff, handoffs.get(_process(me), 0.0))

@@ -167,7 +167,7 @@ class Supervisor(Generic[Key]):
 
     def running(self) -> list[Term[Key]]:
         """Return the terms whose work runs, including those that are ending."""
-        if self._client.member.environment.is_dead:
+        if self.state.member.environment.is_dead:
             return []
         return [term for term in (*self._terms.copy().values(), *self._ending.copy()) if term.running]
 
@@ -377,8 +377,8 @@ class Supervisor(Generic[Key]):
         following = start_task(state.loop, self._follow())
         following.add_done_callback(self._on_changes_ended)
         try:
-            patience = await asyncio.shield(self._retiring)
-            moved = self._failure is None and await self._withdraw(patience, following)
+            seconds = await asyncio.shield(self._retiring)
+            moved = self._failure is None and await self._withdraw(seconds, following)
             state.stopped = True
             state.lose_all(self._mark_lost)
             await self._end(self._just_lost)
@@ -397,7 +397,7 @@ class Supervisor(Generic[Key]):
         self._begin_retiring()
         self.state.changed.fire()
 
-    async def _withdraw(self, patience: float, following: asyncio.Task[None]) -> bool:
+    async def _withdraw(self, seconds: float, following: asyncio.Task[None]) -> bool:
         """Work on until the members agree to move this member's items, and return whether they did."""
         state = self.state
         if state.offer is None or following.done():
@@ -423,7 +423,7 @@ class Supervisor(Generic[Key]):
             expired = not state.has_lease and self._job.save is None
             return refused or expired or state.is_cut_off or following.done()
 
-        if not await state.changed.until(lambda: agreed() or hopeless(), clock() + patience):
+        if not await state.changed.until(lambda: agreed() or hopeless(), clock() + seconds):
             log.info("exclusive work ends before others continue it", reason="the others have not agreed")
         return agreed()
 

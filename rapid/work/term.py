@@ -187,7 +187,7 @@ class Term(Generic[Key]):
             if failure is None:
                 return
             retry = block.job.retry
-            block.client.member.count("work_failures")
+            block.member.count("work_failures")
             if retry is None:
                 self._fail(failure)
                 return

@@ -82,7 +82,7 @@ class Transfers(Generic[Key]):
         if block.offer is not None and block.job.handoff:
             # a twin block that only drains has taken the service; both then rely on releases alone
             with suppress(StateError):
-                stop = block.client.member.calls.serve(_service(block.offer), self._receive)
+                stop = block.member.calls.serve(_service(block.offer), self._receive)
                 self._service = _service(block.offer)
                 return stop
         return lambda: None
@@ -113,7 +113,7 @@ class Transfers(Generic[Key]):
                 return f"{endpoint} takes no state for this block"
             match await self._deliver(term, owner, named, loss.limit):
                 case Reply.ACCEPTED:
-                    block.client.member.count("handoffs")
+                    block.member.count("handoffs")
                     return None
                 case _Failure.UNKNOWN:
                     return f"{endpoint} did not confirm it"
@@ -148,13 +148,13 @@ class Transfers(Generic[Key]):
 
     async def _wait_for_successor(self, view: View, loss: Loss, began: float) -> bool:
         """Wait for the next view, while one may still name an owner. Return whether it has come."""
-        job, me = self._block.job, self._block.client.member.endpoint
+        job, me = self._block.job, self._block.member.endpoint
         if view.offering(job.kind, job.name).members:
             return await self._wait_for_view(view, loss.limit)
         # a member with an inactive offer is ending the block too
         stayers = any(one != me and not find_offers(view, one, job.kind, job.name) for one in view.endpoints)
-        patience = job.wait_for_successor(others_stay=stayers)
-        return await self._wait_for_view(view, min(loss.limit, began + patience))
+        timeout = job.wait_for_successor(others_stay=stayers)
+        return await self._wait_for_view(view, min(loss.limit, began + timeout))
 
     async def _deliver(self, term: Term[Key], owner: Member, view: View, deadline: float) -> Reply | _Failure:
         """Offer an item to its owner in a view.
@@ -179,7 +179,7 @@ class Transfers(Generic[Key]):
         return _Failure.UNKNOWN if unknown else Reply.NOT_YET
 
     async def _request(self, owner: Member, request: bytes, deadline: float) -> Reply | _Failure:
-        calls = self._block.client.member.calls
+        calls = self._block.member.calls
         assert self._service is not None, "only a block that receives items sends some"
         timeout = asyncio.timeout(None)
         try:

@@ -39,7 +39,7 @@ async def test_a_reader_that_is_too_late_is_told_how_many_are_gone() -> None:
     for number in range(1, 11):
         events.append(report(number))
     events.close()
-    assert [events.holds(number) for number in (0, 6, 7, 10, 11)] == [False, False, True, True, False]
+    assert [events.can_resume(number) for number in (0, 6, 7, 10, 11)] == [False, False, True, True, False]
     assert await read(events, after=2) == [(7, 5), (8, 8), (9, 9), (10, 10)]
 
 

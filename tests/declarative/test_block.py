@@ -126,7 +126,7 @@ async def test_state_follows_a_shard_from_the_only_leader_to_a_member_without_a_
 
 
 async def test_shards_come_and_go_on_request_and_a_failure_keeps_the_plan(service, path, caplog, monkeypatch):
-    monkeypatch.setattr(planner, "PATIENCE", 0)
+    monkeypatch.setattr(planner, "WARN_AFTER", 0)
     block = service.blocks[follower := await service.add()]
     await service.network.until(lambda: "no member has a database" in caplog.text)
     with pytest.raises(rapid.WaitTimeout, match="no member has a database"):

@@ -198,7 +198,7 @@ async def test_tables_of_a_newer_format_are_refused_by_all_readers_and_writers(f
 )
 async def test_a_member_that_finds_no_plan_says_why(file, written, reason, caplog, monkeypatch):
     path, _, placement = file
-    monkeypatch.setattr(placed, "PATIENCE", 0)
+    monkeypatch.setattr(placed, "WARN_AFTER", 0)
     if written:
         placement.place(written.token, written)
     waiting = asyncio.create_task(Placed(path, "shards")(view(2, member(1))))

@@ -231,7 +231,7 @@ async def test_a_first_reader_that_joins_late_holds_nothing_back_that_was_told_b
 async def test_the_first_ones_wait_for_all_changes_of_one_moment() -> None:
     feed = Feed()
     first = feed.reader(first=True)
-    feed.hold()
+    feed.pause()
     feed.publish(change(1))
     assert waits(first)
     assert waits(late := feed.reader(first=True))
@@ -239,18 +239,18 @@ async def test_the_first_ones_wait_for_all_changes_of_one_moment() -> None:
     going = asyncio.create_task(anext(first))
     await asyncio.sleep(0)
     assert not going.done()
-    feed.release()
+    feed.resume()
     assert [await going, await anext(first)] == [change(1), QuorumLost(1)]
     assert await anext(late) == ViewChange(view(1), (MEMBER,), ())
 
 
 async def test_the_only_first_reader_waits_when_it_enters_between_the_changes_of_one_moment() -> None:
     feed = Feed()
-    feed.hold()
+    feed.pause()
     feed.publish(change(1))
     assert waits(first := feed.reader(first=True))
     feed.publish(QuorumLost(1))
-    feed.release()
+    feed.resume()
     assert [await anext(first), await anext(first)] == [ViewChange(view(1), (MEMBER,), ()), QuorumLost(1)]
 
 

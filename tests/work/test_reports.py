@@ -182,7 +182,7 @@ def waits_for_a_lease(logs):
 
 
 async def test_the_hold_of_a_new_cluster_is_not_reported_as_a_missing_lease(monkeypatch):
-    monkeypatch.setattr("rapid.work.reporter.LEASE_PATIENCE", 1)
+    monkeypatch.setattr("rapid.work.reporter.LEASE_GRACE", 1)
     settings = dataclasses.replace(rapid.Settings.local(), lease=2.0)
     with capture_logs() as logs:
         async with (
@@ -194,7 +194,7 @@ async def test_the_hold_of_a_new_cluster_is_not_reported_as_a_missing_lease(monk
 
 
 async def test_a_lease_that_stays_missing_is_reported(monkeypatch):
-    monkeypatch.setattr("rapid.work.reporter.LEASE_PATIENCE", 0)
+    monkeypatch.setattr("rapid.work.reporter.LEASE_GRACE", 0)
     monkeypatch.setattr("rapid.runtime.lease_client.LeaseClient.on_renewed", lambda *_: None)
     with capture_logs() as logs:
         async with (

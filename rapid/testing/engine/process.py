@@ -73,7 +73,7 @@ class Process(Environment):
         self._members: list[Lost] = []
         self._blocks = 0
         self._asleep_since: float | None = None
-        self._held: list[Handle] = []
+        self._deferred: list[Handle] = []
 
     # the environment
 
@@ -97,10 +97,10 @@ class Process(Environment):
 
     # faults
 
-    def holds_back(self, handle: Handle) -> bool:
+    def defers(self, handle: Handle) -> bool:
         """Keep a callback for later if a fault keeps it from running, and return whether one does."""
         if self.is_dead or self.is_suspended or handle.loop is not self._library:
-            self._held.append(handle)
+            self._deferred.append(handle)
             return True
         return False
 
@@ -116,10 +116,10 @@ class Process(Environment):
             self.machine.slept += self.clock() - self._asleep_since
             self._asleep_since = None
             self.scheduler.retime()
-            for timer in self._held:
+            for timer in self._deferred:
                 if timer.due is not None:
                     self.scheduler.add_timer(timer)
-            self._held = [handle for handle in self._held if handle.due is None]
+            self._deferred = [handle for handle in self._deferred if handle.due is None]
         self._release()
 
     def block(self, seconds: float) -> None:
@@ -152,14 +152,14 @@ class Process(Environment):
             with suppress(Exception, asyncio.CancelledError, GeneratorExit, BaseExceptionGroup):
                 for error in UNWINDING:
                     context.run(coroutine.throw, error())
-        self._held.clear()
+        self._deferred.clear()
 
     def _release(self) -> None:
         if self.is_dead or self.is_suspended:
             return
         self.is_hindered = self._blocks > 0
-        held, self._held = self._held, []
+        deferred, self._deferred = self._deferred, []
         # either of the two threads may be the first to go on
         if (first := self.random.choice(("library", "application", "both"))) != "both":
-            held.sort(key=lambda handle: (handle.loop is self._library) != (first == "library"))
-        self.scheduler.ready.extend(held)
+            deferred.sort(key=lambda handle: (handle.loop is self._library) != (first == "library"))
+        self.scheduler.ready.extend(deferred)

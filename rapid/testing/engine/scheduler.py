@@ -125,7 +125,7 @@ class Scheduler:
         for _ in range(len(ready)):
             handle = ready.popleft()
             callback, process = handle.callback, handle.process
-            if callback is None or (process.is_hindered and process.holds_back(handle)):
+            if callback is None or (process.is_hindered and process.defers(handle)):
                 continue
             if handle.loop is not loop:
                 loop = handle.loop
