@@ -10,7 +10,7 @@ from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from rapid.declarative.database import require_location
+from rapid.declarative.connections import require_location
 from rapid.declarative.planner import Planner
 from rapid.declarative.published import Owners
 from rapid.durations import Duration, require_seconds, to_seconds

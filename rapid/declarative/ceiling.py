@@ -10,7 +10,7 @@ from sqlglot import exp
 from rapid.declarative.choices import values_of
 from rapid.declarative.database import quoted
 from rapid.declarative.judge import Cell
-from rapid.declarative.names import Bound, is_aggregate
+from rapid.declarative.queries import Bound, is_aggregate
 from rapid.declarative.rows import choice_of, select
 from rapid.declarative.tables import Relation, Snapshot
 

@@ -8,8 +8,8 @@ from typing import NoReturn
 from sqlglot import exp
 
 from rapid.declarative.judge import sql
-from rapid.declarative.names import Bound, Query, depends, describe, is_aggregate
 from rapid.declarative.program import FALSE, TRUE, Linear, Sum
+from rapid.declarative.queries import Bound, Query, depends, describe, is_aggregate
 from rapid.declarative.rows import Space, choice_of, select, substitute_choices
 from rapid.declarative.values import Compute, Item, Number, Row, Truth, Value, Values, orders
 

@@ -10,9 +10,9 @@ from sqlglot import exp
 from rapid.declarative.database import quoted
 from rapid.declarative.expressions import Expressions
 from rapid.declarative.judge import Judge, negate
-from rapid.declarative.names import Bound, conjuncts, depends
 from rapid.declarative.policy import Kind
 from rapid.declarative.program import FALSE, TRUE, Linear, Sum
+from rapid.declarative.queries import Bound, conjuncts, depends
 from rapid.declarative.rows import OPEN, Space, choice_of, select
 from rapid.declarative.values import Number, Row, orders
 

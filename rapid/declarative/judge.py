@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from sqlglot import exp
 
 from rapid.declarative.database import quoted
-from rapid.declarative.names import Bound
 from rapid.declarative.policy import Kind
+from rapid.declarative.queries import Bound
 from rapid.declarative.tables import PREVIOUS, Relation, Snapshot
 
 Cell = tuple[str, str, int]

@@ -10,13 +10,15 @@ from time import monotonic
 
 from sqlglot import exp
 
-from rapid.declarative.database import PREFIX, Connection, adapt
+from rapid.declarative.connections import Connection, adapt
+from rapid.declarative.database import PREFIX
 from rapid.declarative.errors import DataError, PolicyError
 from rapid.declarative.judge import Judge
-from rapid.declarative.names import Binder, Bound
+from rapid.declarative.names import Binder
 from rapid.declarative.numeric import find_numeric_uses, require_numbers
 from rapid.declarative.plan import Plan
 from rapid.declarative.policy import PolicySource, parse
+from rapid.declarative.queries import Bound
 from rapid.declarative.search import Search
 from rapid.declarative.solver import start_solver
 from rapid.declarative.tables import Relation, Snapshot, read_relation

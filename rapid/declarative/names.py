@@ -1,127 +1,26 @@
-"""Resolves the tables and columns of a statement, and refuses constructs that the solver cannot handle."""
+"""Resolves the tables and columns of a statement."""
 
 from __future__ import annotations
 
-import sqlite3
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 from typing import NoReturn
 
 from sqlglot import exp
 
-from rapid.declarative.dialect import list_functions
-from rapid.declarative.errors import DataError
 from rapid.declarative.policy import Statement
+from rapid.declarative.queries import (
+    GROUP_TESTS,
+    Bound,
+    Query,
+    conjuncts,
+    depends,
+    is_aggregate,
+    loose_columns,
+    own_aggregates,
+)
+from rapid.declarative.restrictions import Restrictions
 from rapid.declarative.tables import PREVIOUS, Relation
-
-AGGREGATES = (exp.Sum, exp.Count, exp.Min, exp.Max)
-GROUP_TESTS = ("all_different", "all_equal")
-"""Aggregate conditions that the policy language adds to SQL."""
-CLAUSES = {"expressions", "from_", "joins", "where", "group", "kind"}
-"""The clauses of SELECT that a query with decisions may have."""
-
-
-@dataclass
-class Query:
-    """A SELECT in which each table has a unique alias, and each column is qualified by one."""
-
-    tree: exp.Select
-    outer: Query | None = None
-    sources: dict[str, Relation] = field(default_factory=dict)
-    """The tables by alias."""
-    names: dict[str, str] = field(default_factory=dict)
-    """The aliases by the name that the statement uses, in lower case."""
-    decided: dict[tuple[str, str], None] = field(default_factory=dict)
-    """The decisions that the query uses: alias and column."""
-    conditions: list[exp.Expr] = field(default_factory=list)
-    """The conjuncts of WHERE and ON."""
-    group: list[exp.Expr] = field(default_factory=list)
-    is_grouped: bool = False
-    """Whether the query has GROUP BY or an aggregate."""
-    inner: list[Query] = field(default_factory=list)
-    """The subqueries."""
-    optional: str | None = None
-    """The alias of the table on the right of a LEFT JOIN."""
-    matching: list[exp.Expr] = field(default_factory=list)
-    """The ON conditions of that join, which are among ``conditions`` too."""
-
-    def relations(self) -> dict[str, Relation]:
-        """Return the tables of this query and all its subqueries, by alias."""
-        return {alias: r for query in self.inner for alias, r in query.relations().items()} | self.sources
-
-    @property
-    def is_uncertain(self) -> bool:
-        """Whether the result depends on decisions."""
-        own = bool(self.decided) or any(relation.uncertain for relation in self.sources.values())
-        return own or any(query.is_uncertain for query in self.inner)
-
-
-@dataclass(frozen=True)
-class Bound:
-    """A statement whose names are resolved."""
-
-    statement: Statement
-    query: Query
-    goal: exp.Expr | None
-    relation: Relation | None
-    """For a view, the relation that later statements can select from."""
-    texts: dict[tuple[str, ...], str] = field(default_factory=dict, compare=False)
-    """A cache of the SQL generated for this statement, by the selected items."""
-
-    @property
-    def name(self) -> str:
-        """The name of the constraint."""
-        return self.statement.name
-
-    def columns(self) -> Iterator[tuple[exp.Column, Relation]]:
-        """Yield each use of a column in the statement, with its table."""
-        relations = self.query.relations()
-        for part in (self.query.tree, self.goal):
-            for column in part.find_all(exp.Column) if part is not None else ():
-                if column.table in relations:
-                    yield column, relations[column.table]
-
-    @contextmanager
-    def converting_errors(self) -> Iterator[None]:
-        """Convert errors of SQLite and overflows in this block to :class:`DataError`.
-
-        If SQLite refused the statement, the cause is a :class:`PolicyError` with its position.
-        """
-        try:
-            yield
-        except sqlite3.Error as error:
-            if "interrupted" in str(error):
-                raise
-            place = self.statement.text.error_at(str(error), self.statement.select, self.name)
-            raise DataError(f"{self.name}: {error}") from place
-        except OverflowError as error:
-            raise DataError(f"{self.name}: the numbers are too large to add up: use a larger unit") from error
-
-
-def conjuncts(condition: exp.Expr | None) -> Iterator[exp.Expr]:
-    """Yield the operands of a chain of ANDs."""
-    if isinstance(condition, exp.Paren):
-        yield from conjuncts(condition.this)
-    elif isinstance(condition, exp.And):
-        yield from conjuncts(condition.left)
-        yield from conjuncts(condition.right)
-    elif condition is not None:
-        yield condition
-
-
-def find_join_columns(query: Query) -> Iterator[tuple[str, str]]:
-    """Yield the table and name of each column in an equality join, which is worth an index."""
-    for inner in query.inner:
-        yield from find_join_columns(inner)
-    for condition in query.conditions:
-        if isinstance(condition, exp.EQ) and all(
-            isinstance(side, exp.Column) for side in condition.iter_expressions()
-        ):
-            for column in condition.find_all(exp.Column):
-                if column.table in query.sources:
-                    yield query.sources[column.table].name, column.name
 
 
 class Binder:
@@ -147,10 +46,7 @@ class Binder:
         holder = exp.Paren(this=goal) if goal is not None else None
         query = self._query(select, None, holder)
         bound_goal = holder.this if holder is not None else None
-        if query.is_uncertain:
-            self._check_supported(query, [bound_goal] if bound_goal is not None else [])
-        elif bound_goal is not None and (distinct := query.tree.args.get("distinct")):
-            self._fail("DISTINCT is not supported with CHECK or MAXIMIZE", _first(distinct, query.tree))
+        Restrictions(self._statement).check(query, bound_goal)
         return Bound(self._statement, query, bound_goal, self._view(query) if goal is None else None)
 
     def _fail(self, problem: str, node: exp.Expr) -> NoReturn:
@@ -377,117 +273,6 @@ class Binder:
         close = get_close_matches(name.lower(), known, 1)
         return f"; did you mean {close[0]!r}?" if close else ""
 
-    # restrictions on queries with decisions
-
-    def _check_supported(self, query: Query, goal: Sequence[exp.Expr] = ()) -> None:
-        for part in (*query.tree.expressions, *query.conditions, *query.group, *goal):
-            self._reject_functions(part)
-        self._reject_collations([*query.group, *(each for part in goal for each in own_aggregates(part))])
-        for clause, value in query.tree.args.items():
-            if value and clause not in CLAUSES:
-                shown = clause.rstrip("_").upper()
-                self._fail(f"{shown} is not supported in a query with decisions", _first(value, query.tree))
-        self._check_joins(query)
-        for inner in query.inner:
-            if inner.is_uncertain:
-                self._check_supported(inner)
-                around = inner.tree.parent
-                if isinstance(around, exp.Subquery):
-                    around = around.parent
-                if inner.is_grouped:
-                    self._fail(
-                        "an aggregate in a subquery with decisions is not supported: write a view", inner.tree
-                    )
-                if not isinstance(around, exp.Exists | exp.In):
-                    self._fail(
-                        "a subquery with decisions can only follow IN or EXISTS: write a view", inner.tree
-                    )
-
-    def _check_joins(self, query: Query) -> None:
-        joins = query.tree.args.get("joins") or []
-        for join in joins:
-            if not join.side:
-                continue
-            if join.side != "LEFT":
-                self._fail(
-                    f"{join.side} JOIN is not supported in a query with decisions: use LEFT JOIN", join
-                )
-            if join is not joins[-1] or query.outer is not None:
-                self._fail(
-                    "a LEFT JOIN with decisions must be the last join of the main query: write a view", join
-                )
-            if any(inner.is_uncertain for inner in query.inner) or any(
-                depends(c, query) for c in query.matching
-            ):
-                self._fail(
-                    "a LEFT JOIN cannot be combined with a subquery with decisions, or be ON a value that is "
-                    "computed from them: write a view",
-                    join,
-                )
-
-    def _reject_collations(self, parts: Sequence[exp.Expr]) -> None:
-        """Refuse COLLATE in groups and aggregates, whose values Python compares."""
-        for part in parts:
-            if (collation := part.find(exp.Collate)) is not None:
-                self._fail("COLLATE is not supported here: write lower() or rtrim() instead", collation)
-
-    def _reject_functions(self, node: exp.Expr) -> None:
-        """Refuse aggregate and window functions that the solver does not support."""
-        for part in node.walk(prune=lambda n: isinstance(n, exp.Select)):
-            if isinstance(part, exp.Window):
-                self._fail("WINDOW functions are not supported in a query with decisions", part)
-            is_group_function = isinstance(part, exp.AggFunc) and not isinstance(part, AGGREGATES)
-            is_other = isinstance(part, exp.Anonymous) and part.name.lower() in list_functions(aggregate=True)
-            if is_group_function or is_other:
-                self._fail(f"{describe(part)} is not supported in a query with decisions", part)
-
-
-def describe(node: exp.Expr) -> str:
-    """Return the name of a construct for an error message."""
-    if isinstance(node, exp.Func):
-        return f"{(node.name if isinstance(node, exp.Anonymous) else node.sql_name()).upper()}()"
-    return type(node).__name__.upper()
-
-
-def depends(node: exp.Expr, query: Query) -> bool:
-    """Return whether an expression depends on decisions beyond the choices that make up its row."""
-    for part in node.walk(prune=lambda n: isinstance(n, exp.Select)):
-        if isinstance(part, exp.Select) and "query" in part.meta:
-            if query.inner[part.meta["query"]].is_uncertain:
-                return True
-        elif is_aggregate(part) and query.is_uncertain:
-            return True
-        elif isinstance(part, exp.Column):
-            scope: Query | None = query
-            while scope is not None and part.table not in scope.sources:
-                scope = scope.outer
-            if scope is not None and part.name in scope.sources[part.table].computed:
-                return True
-    return False
-
-
-def is_aggregate(node: exp.Expr) -> bool:
-    """Return whether an expression is an aggregate call."""
-    if isinstance(node, exp.Min | exp.Max) and node.expressions:
-        return False  # with several arguments these are functions of one row
-    if isinstance(node, exp.Anonymous):
-        return node.name.lower() in GROUP_TESTS or node.name.lower() in list_functions(aggregate=True)
-    return isinstance(node, exp.AggFunc)
-
-
-def own_aggregates(node: exp.Expr) -> Iterator[exp.Expr]:
-    """Yield the aggregates of a query, excluding those in subqueries."""
-    for part in node.walk(prune=lambda n: isinstance(n, exp.Select | exp.Window) or is_aggregate(n)):
-        if is_aggregate(part):
-            yield part
-
-
-def loose_columns(node: exp.Expr, known: set[str] | frozenset[str] = frozenset()) -> Iterator[exp.Column]:
-    """Yield the columns outside of aggregates and outside of the ``known`` expressions."""
-    for part in node.walk(prune=lambda n: isinstance(n, exp.Window) or is_aggregate(n) or n.sql() in known):
-        if isinstance(part, exp.Column) and part.sql() not in known:
-            yield part
-
 
 def _column(alias: str, name: str, origin: exp.Expr) -> exp.Column:
     """Build ``alias.name`` with the source position of ``origin``."""
@@ -495,8 +280,3 @@ def _column(alias: str, name: str, origin: exp.Expr) -> exp.Column:
     starts = [part.meta["start"] for part in origin.walk() if "start" in part.meta]
     identifier.meta["start"] = min(starts, default=0)
     return exp.Column(this=identifier, table=exp.to_identifier(alias))
-
-
-def _first(value: object, fallback: exp.Expr) -> exp.Expr:
-    items = value if isinstance(value, list) else [value]
-    return next((item for item in items if isinstance(item, exp.Expr)), fallback)

@@ -17,7 +17,7 @@ from rapid.declarative.database import quoted
 from rapid.declarative.dialect import ORDERINGS
 from rapid.declarative.errors import DataError
 from rapid.declarative.judge import sql
-from rapid.declarative.names import Bound, Query
+from rapid.declarative.queries import Bound, Query
 from rapid.declarative.reach import Reach, create_views
 from rapid.declarative.tables import Relation
 

@@ -9,7 +9,9 @@ from logging import WARNING
 from time import monotonic
 from typing import Generic, cast
 
-from rapid.declarative.database import Database, SQLite, adapt, connect, is_url, open_file, require_location
+from rapid.declarative.connections import adapt, connect, is_url, require_location
+from rapid.declarative.database import Database
+from rapid.declarative.sqlite import SQLite, open_file
 from rapid.declarative.stored import require_format
 from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError, StateError

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from rapid.declarative.database import Connection, Database, adapt, quoted
+from rapid.declarative.connections import Connection, adapt
+from rapid.declarative.database import Database, quoted
 from rapid.declarative.errors import Superseded
 from rapid.declarative.members import MemberRows
 from rapid.declarative.model import Model

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from rapid.declarative.database import Connection, adapt, quoted
+from rapid.declarative.connections import Connection, adapt
+from rapid.declarative.database import quoted
 from rapid.declarative.errors import DataError
 
 

@@ -13,7 +13,7 @@ from sqlglot import exp
 
 from rapid.declarative.database import quoted
 from rapid.declarative.judge import sql
-from rapid.declarative.names import Bound, Query, conjuncts, own_aggregates
+from rapid.declarative.queries import Bound, Query, conjuncts, own_aggregates
 
 Doubts = Callable[[exp.Column], str | None]
 """Returns the SQL condition under which a use of a column cannot be trusted; None if it always can."""

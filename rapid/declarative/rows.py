@@ -15,9 +15,9 @@ from sqlglot import exp
 from rapid.declarative.choices import Choices, table_of
 from rapid.declarative.database import quoted
 from rapid.declarative.judge import negate, sql
-from rapid.declarative.names import Bound, Query
 from rapid.declarative.policy import Kind
 from rapid.declarative.program import TRUE, Program
+from rapid.declarative.queries import Bound, Query
 from rapid.declarative.tables import PREVIOUS, Relation, Snapshot
 from rapid.declarative.values import Value
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from rapid.declarative.database import Connection, connect, quoted
+from rapid.declarative.connections import Connection, connect
+from rapid.declarative.database import quoted
 from rapid.declarative.errors import DataError
 from rapid.declarative.members import MemberRows
 from rapid.declarative.model import Model

@@ -10,8 +10,8 @@ from rapid.declarative import greedy
 from rapid.declarative.choices import Choices, Sample
 from rapid.declarative.ground import add
 from rapid.declarative.judge import Cell, Judge
-from rapid.declarative.names import Bound
 from rapid.declarative.program import Linear, Program
+from rapid.declarative.queries import Bound
 from rapid.declarative.rows import Space, forbid
 from rapid.declarative.solver import Status, maximise
 from rapid.declarative.tables import Relation, Snapshot

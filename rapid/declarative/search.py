@@ -13,10 +13,10 @@ from rapid.declarative.choices import Sample, values_of, write_values
 from rapid.declarative.database import quoted
 from rapid.declarative.errors import DataError, Infeasible, SolveTimeout
 from rapid.declarative.judge import Cell, Found, Judge
-from rapid.declarative.names import Bound, find_join_columns
 from rapid.declarative.plan import Move, Objective, Plan
 from rapid.declarative.policy import Kind
 from rapid.declarative.program import Interrupted, TooLarge
+from rapid.declarative.queries import Bound, find_join_columns
 from rapid.declarative.reasons import Reasons
 from rapid.declarative.scope import Scope
 from rapid.declarative.tables import Relation, Snapshot

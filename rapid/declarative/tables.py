@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from rapid.declarative.database import PREFIX, Database, ForeignKey, SQLite, Table, quoted
+from rapid.declarative.database import PREFIX, Database, ForeignKey, Table, quoted
 from rapid.declarative.errors import DataError
 from rapid.declarative.program import Interrupted
+from rapid.declarative.sqlite import SQLite
 
 PREVIOUS = "previous__"
 """The prefix of the snapshot's column that keeps a decided column's previous value."""

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from ortools.sat.python import cp_model_helper as sat
 
 from rapid.declarative import Model
-from rapid.declarative.database import adapt
+from rapid.declarative.connections import adapt
 from rapid.declarative.program import Linear
 from rapid.declarative.scope import Scope
 from rapid.declarative.search import Search
