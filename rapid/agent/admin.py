@@ -6,7 +6,7 @@ import asyncio
 import json
 import secrets
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import asdict, fields, replace
 from datetime import datetime
 from typing import Any, Protocol
@@ -121,15 +121,15 @@ class Admin:
                 Route("/targets", self.targets),
                 Route("/livez", self.live),
                 Route("/readyz", self.ready),
-                Route("/update", self.update, methods=["POST"]),
-                Route("/schedules/reset", self.change_schedule, methods=["POST"]),
-                Route("/schedules/delete", self.change_schedule, methods=["POST"]),
-                Route("/leave", self.leave, methods=["POST"]),
-                Route("/release-seat", self.release_seat, methods=["POST"]),
-                Route("/force-new-cluster", self.force_new_cluster, methods=["POST"]),
+                self._command("/update", self.update),
+                self._command("/schedules/reset", self.change_schedule),
+                self._command("/schedules/delete", self.change_schedule),
+                self._command("/leave", self.leave),
+                self._command("/release-seat", self.release_seat),
+                self._command("/force-new-cluster", self.force_new_cluster),
             ],
             middleware=[Middleware(Guarded, guard=self._guard)],
-            exception_handlers={404: _not_found, 405: _not_found},
+            exception_handlers={404: _not_found, 405: _not_found, StateError: _unavailable},
         )
 
     async def page(self, request: Request) -> Response:
@@ -164,28 +164,19 @@ class Admin:
 
     async def work(self, request: Request) -> Response:
         view = self._record.view
-        try:
-            answer: dict[str, Any] = {"work": {} if view is None else await self._work.read(view)}
-            if abandoned := self._record.workers.abandoned:
-                answer["without_worker"] = abandoned
-            return JSONResponse(answer)
-        except StateError as problem:
-            return _error_response(503, str(problem))
+        answer: dict[str, Any] = {"work": {} if view is None else await self._work.read(view)}
+        if abandoned := self._record.workers.abandoned:
+            answer["without_worker"] = abandoned
+        return JSONResponse(answer)
 
     async def locks(self, request: Request) -> Response:
-        try:
-            found = await self._member.survey_locks()
-        except StateError as problem:
-            return _error_response(503, str(problem))
+        found = await self._member.survey_locks()
         rows = [dict(asdict(one), endpoint=str(at)) for at, locks in found.items() for one in locks or ()]
         rows.sort(key=lambda row: (row["block"], row["name"], row["token"] is None, -float(row["seconds"])))
         return JSONResponse({"locks": rows, "silent": [str(at) for at in found if found[at] is None]})
 
     async def schedules(self, request: Request) -> Response:
-        try:
-            return JSONResponse({"schedules": list(map(_describe_schedule, await self._member.schedules()))})
-        except StateError as problem:
-            return _error_response(503, str(problem))
+        return JSONResponse({"schedules": list(map(_describe_schedule, await self._member.schedules()))})
 
     async def alerts(self, request: Request) -> Response:
         return JSONResponse({"alerts": self._record.alerts})
@@ -206,10 +197,7 @@ class Admin:
 
     async def placement(self, request: Request) -> Response:
         assert self._placement is not None, "the route exists only with a placement"
-        try:
-            return JSONResponse(await asyncio.to_thread(self._placement))
-        except StateError as problem:
-            return _error_response(503, str(problem))
+        return JSONResponse(await asyncio.to_thread(self._placement))
 
     async def counters(self, request: Request) -> Response:
         return JSONResponse(deprecated.with_counter_keys(self._member.stats))
@@ -251,80 +239,51 @@ class Admin:
         return _EventStream(self, self._stream(after))
 
     async def update(self, request: Request) -> Response:
-        if (problem := self._guard.problem(request)) is not None:
-            return _error_response(*problem)
-        try:
-            metadata, votes = _parse_update(await request.body())
-            view = await self._member.update(metadata, votes)
-        except ClientDisconnect:
-            return _error_response(400, "the client disconnected before its request was complete")
-        except (MetadataError, SettingsError) as invalid:
-            return _error_response(400, str(invalid))
-        except StateError as refusal:
-            return _error_response(409, str(refusal))
-        except WaitTimeout as timeout:
-            return _error_response(504, str(timeout))
-        return JSONResponse(self._describe_view(view))
+        metadata, votes = _parse_update(await request.body())
+        return JSONResponse(self._describe_view(await self._member.update(metadata, votes)))
 
     async def change_schedule(self, request: Request) -> Response:
-        if (problem := self._guard.problem(request)) is not None:
-            return _error_response(*problem)
-        try:
-            body = await request.json()
-        except (ClientDisconnect, ValueError, RecursionError):
-            body = None
-        if not isinstance(body, dict) or body.keys() != {"name"} or not isinstance(body["name"], str):
+        if (name := await _read_text(request, "name")) is None:
             return _error_response(400, 'expected an object with the "name" of a schedule')
         delete = request.url.path.endswith("/delete")
         try:
-            await self._member.change_schedule(body["name"], delete=delete)
+            await self._member.change_schedule(name, delete=delete)
         except SettingsError as unknown:
             return _error_response(404, str(unknown))
-        except StateError as refusal:
-            return _error_response(409, str(refusal))
-        except WaitTimeout as timeout:
-            return _error_response(504, str(timeout))
-        return JSONResponse({"deleted" if delete else "reset": True, "name": body["name"]})
+        return JSONResponse({"deleted" if delete else "reset": True, "name": name})
 
     async def leave(self, request: Request) -> Response:
-        if (problem := self._guard.problem(request)) is not None:
-            return _error_response(*problem)
         endpoint = self._describe_self()["endpoint"]
-        try:
-            await self._member.leave()
-        except LeaveTimeout as timeout:
-            return _error_response(504, str(timeout))
-        except StateError as problem_of_state:
-            return _error_response(409, str(problem_of_state))
+        await self._member.leave()
         return JSONResponse({"left": True, "endpoint": endpoint})
 
     async def release_seat(self, request: Request) -> Response:
-        if (problem := self._guard.problem(request)) is not None:
-            return _error_response(*problem)
-        try:
-            body = await request.json()
-        except (ClientDisconnect, ValueError, RecursionError):
-            body = None
-        if not isinstance(body, dict) or body.keys() != {"endpoint"} or not isinstance(body["endpoint"], str):
+        if (endpoint := await _read_text(request, "endpoint")) is None:
             return _error_response(400, 'expected an object with the "endpoint" of a stopped voter')
-        try:
-            await self._member.release_seat(Endpoint.parse(body["endpoint"]))
-        except EndpointError as invalid:
-            return _error_response(400, str(invalid))
-        except StateError as refusal:
-            return _error_response(409, str(refusal))
-        except WaitTimeout as timeout:
-            return _error_response(504, str(timeout))
-        return JSONResponse({"released": True, "endpoint": body["endpoint"]})
+        await self._member.release_seat(Endpoint.parse(endpoint))
+        return JSONResponse({"released": True, "endpoint": endpoint})
 
     async def force_new_cluster(self, request: Request) -> Response:
-        if (problem := self._guard.problem(request)) is not None:
-            return _error_response(*problem)
-        try:
-            view = await self._member.force_new_cluster()
-        except (QuorumError, StateError) as refusal:
-            return _error_response(409, str(refusal))
-        return JSONResponse(self._describe_view(view))
+        return JSONResponse(self._describe_view(await self._member.force_new_cluster()))
+
+    def _command(self, path: str, handle: Callable[[Request], Awaitable[Response]]) -> Route:
+        """Return the route of a command, which checks the caller's access and maps errors to statuses."""
+
+        async def run(request: Request) -> Response:
+            if (problem := self._guard.problem(request)) is not None:
+                return _error_response(*problem)
+            try:
+                return await handle(request)
+            except ClientDisconnect:
+                return _error_response(400, "the client disconnected before its request was complete")
+            except (EndpointError, MetadataError, SettingsError) as invalid:
+                return _error_response(400, str(invalid))
+            except (LeaveTimeout, WaitTimeout) as timeout:
+                return _error_response(504, str(timeout))
+            except (QuorumError, StateError) as refusal:
+                return _error_response(409, str(refusal))
+
+        return Route(path, run, methods=["POST"])
 
     async def _stream(self, after: int | None) -> AsyncIterator[str]:
         """Yield server-sent events. A new client first gets the agent's state and its current view."""
@@ -408,11 +367,21 @@ def _describe_schedule(status: ScheduleStatus) -> dict[str, Any]:
     return {**row, **times, "running_on": status.running_on and str(status.running_on)}
 
 
+async def _read_text(request: Request, key: str) -> str | None:
+    """Return the text in a body that is an object with only this key; None for any other body."""
+    try:
+        body = await request.json()
+    except (ValueError, RecursionError):
+        return None
+    is_valid = isinstance(body, dict) and body.keys() == {key} and isinstance(body[key], str)
+    return body[key] if is_valid else None
+
+
 def _parse_update(body: bytes) -> tuple[dict[str, str | None], bool | None]:
     """Parse the changes of metadata and vote in a request body."""
     try:
         wanted = json.loads(body)
-    except ValueError:
+    except (ValueError, RecursionError):
         wanted = None
     if not isinstance(wanted, dict) or not wanted or wanted.keys() - {"metadata", "votes"}:
         raise SettingsError("update", 'expected an object with "metadata", "votes" or both')
@@ -433,3 +402,8 @@ def _error_response(status: int, problem: str) -> JSONResponse:
 async def _not_found(request: Request, error: Exception) -> Response:
     status = getattr(error, "status_code", 404)
     return _error_response(status, f"not found: {request.method} {request.url.path}; docs/agent.md lists all")
+
+
+async def _unavailable(request: Request, error: Exception) -> Response:
+    """Answer a query that the member cannot answer yet, or any more."""
+    return _error_response(503, str(error))
