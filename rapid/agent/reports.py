@@ -103,6 +103,11 @@ def as_text(report: Report) -> str:
     return printable(f"{stamp(report['t'])}  {_text(report)}")
 
 
+def is_news(report: Report) -> bool:
+    """Return whether people should see a report. A tick, a plan or an offer of work changes no member."""
+    return report["event"] != "view" or any(map(report.get, ("joined", "removed", "updated", "skipped")))
+
+
 def stamp(t: float) -> str:
     """Format the time of day, to the millisecond."""
     return f"{time.strftime('%H:%M:%S', time.localtime(t))}.{int(t % 1 * 1000):03}"

@@ -1,4 +1,4 @@
-"""``rapid agent``: runs one member as a separate process, and prints a line for each view."""
+"""``rapid agent``: runs one member as a separate process, and prints a line for each change."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from rapid.agent.agent_config import AgentConfig
 from rapid.agent.log_lines import printed_log
 from rapid.agent.output import Output
 from rapid.agent.printable import printable
-from rapid.agent.reports import as_text
+from rapid.agent.reports import Report, as_text, is_news
 from rapid.agent.signals import ending_signals, outlast_other_processes
 from rapid.agent.sources import configured, print_warning, written_in
 from rapid.agent.values import BASES, split_settings
@@ -219,6 +219,11 @@ def run(args: argparse.Namespace) -> int:
     os.environ.setdefault("GRPC_EXPERIMENTS", FEWER_THREADS)
     counts: Counter[str] = Counter()
     output = Output(json.dumps if args.json else as_text, counts)
+
+    def report(event: Report) -> None:
+        if args.json or is_news(event):
+            output.report(event)
+
     try:
         arguments = given(args)
         configuration = configured(arguments, args.config)
@@ -227,7 +232,7 @@ def run(args: argparse.Namespace) -> int:
     from rapid.agent.service import AgentService
 
     try:
-        agent = AgentService(configuration, output.report, counts)
+        agent = AgentService(configuration, report, counts)
     except (EndpointError, MetadataError, SettingsError) as problem:
         source = written_in(problem, arguments, args.config)
         return _fail(f"{problem} ({source})" if source else problem, 2)

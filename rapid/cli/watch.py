@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 
-from rapid.agent.reports import as_text
+from rapid.agent.reports import as_text, is_news
 from rapid.cli import remote
 
 
@@ -28,7 +28,7 @@ def run(args: argparse.Namespace) -> int:
 
     def follow(agent: remote.AgentClient) -> None:
         for report in agent.events():
-            if args.alerts or report["event"] != "alerts":
+            if (args.alerts or report["event"] != "alerts") and (args.json or is_news(report)):
                 print(json.dumps(report) if args.json else as_text(report), flush=True)
         raise remote.Unreachable(f"the agent at {agent.at} has ended")
 

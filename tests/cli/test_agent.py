@@ -11,6 +11,7 @@ import sys
 
 import pytest
 
+import rapid
 from rapid import (
     Change,
     Endpoint,
@@ -29,11 +30,12 @@ from rapid import (
 )
 from rapid.agent.agent_config import AgentConfig
 from rapid.agent.log_lines import printed_log
-from rapid.agent.reports import Report, as_alert, as_report, as_text, now
+from rapid.agent.reports import Report, as_alert, as_report, as_text, is_news, now
 from rapid.cli import COMMANDS, main
 from rapid.cli.agent import configure, given
 from rapid.detection.alert import Alert, Status
 from rapid.log import log
+from rapid.testing import virtual
 
 A, B, C = (Endpoint("10.0.0.1", port) for port in (7400, 7401, 7402))
 ID = NodeId(bytes(16))
@@ -265,3 +267,22 @@ def test_the_line_for_people() -> None:
     assert as_text(as_report(QuorumLost(3))).endswith("  quorum lost: version 3")
     assert as_text({"t": 0.0, "event": "leaving"}).endswith("  leaving")
     assert as_text({"t": 0.0, "event": "x", "said": "a\nb\x1b[2J"}).endswith(r"  x: said a\x0ab\x1b[2J")
+
+
+@virtual
+async def test_people_see_no_line_for_a_view_that_only_is_a_tick(network):
+    async def job(tick, token):
+        pass
+
+    member = await network.add()
+    reports = []
+    member.subscribe(lambda change: reports.append(as_report(change)))
+    async with rapid.schedule(member, job, every=2):
+        await network.until(lambda: len(reports) > 4)
+        other = await network.add()
+        await member.wait_for(2)
+        await network.until(lambda: reports[-1]["size"] == 2)
+    shown = [report for report in reports if is_news(report)]
+    assert len(shown) < len(reports) - 2
+    assert not any(as_text(report).endswith(": ") for report in shown)
+    assert [at for report in shown for at in report["joined"]] == [str(member.endpoint), str(other.endpoint)]
