@@ -19,6 +19,7 @@ ALIASES = {
 }
 _DAYS = "sunday monday tuesday wednesday thursday friday saturday".split()  # noqa: SIM905 - one line
 _MONTHS = "january february march april may june july august september october november december".split()  # noqa: SIM905
+_SPANS = {"minute": 60, "hour": 24, "day": 31, "month": 12, "weekday": 7}
 _FIELD = r"[\d*?,/#lw-]+|(?:[\d*,/#-]|sun|mon|tue|wed|thu|fri|sat)+"
 
 
@@ -61,6 +62,15 @@ def read_cron(text: str) -> tuple[str, str | None]:
             if int(first) > int(last):
                 _refuse(text, "a range runs backwards; write it as two, as in 22-23,0-2 or fri-sun,mon")
     return " ".join(fields), zone
+
+
+def find_long_step(text: str) -> str | None:
+    """Describe a step that is longer than its field: ``*/90`` in the minutes is hourly, as ``0`` is."""
+    for (name, span), field in zip(_SPANS.items(), read_cron(text)[0].split(), strict=True):
+        for step in re.findall(r"/(\d+)", field):
+            if int(step) > span:
+                return f"the {name} field has only {span} values, so the step /{step} matches just the first"
+    return None
 
 
 def _number(field: str, names: list[str], first: int) -> str:

@@ -60,9 +60,11 @@ class Reporter:
 
     # events
 
+    # Alerts that were written for 0.1.0 expect a singleton's events for shards too. Standard error needs one.
+
     def failed(self, item: object, error: Exception, failures: int) -> None:
         if self._block.job.kind == "shards":
-            self._report_limited(
+            is_logged = self._report_limited(
                 ERROR,
                 "a shard failed and is run again",
                 block=self._name,
@@ -70,33 +72,26 @@ class Reporter:
                 failures=failures,
                 exc_info=error,
             )
-        if self._takes_singleton_events:
-            self._report_limited(
-                ERROR,
-                "a singleton failed and is run again",
-                singleton=item,
-                failures=failures,
-                exc_info=error,
-            )
+            if not (is_logged and log.is_configured):
+                return
+        self._report_limited(
+            ERROR, "a singleton failed and is run again", singleton=item, failures=failures, exc_info=error
+        )
 
     def failed_at_end(self, item: object, error: Exception) -> None:
         if self._block.job.kind == "shards":
-            self._report_limited(
+            is_logged = self._report_limited(
                 ERROR,
                 "a shard failed at the end of its term",
                 block=self._name,
                 item=str(item),
                 exc_info=error,
             )
-        if self._takes_singleton_events:
-            self._report_limited(
-                ERROR, "a singleton failed at the end of its term", singleton=item, exc_info=error
-            )
-
-    @property
-    def _takes_singleton_events(self) -> bool:
-        """Whether to log a singleton's event. Alerts written for 0.1.0 expect it for shards too."""
-        return self._block.job.kind == "singleton" or log.is_configured
+            if not (is_logged and log.is_configured):
+                return
+        self._report_limited(
+            ERROR, "a singleton failed at the end of its term", singleton=item, exc_info=error
+        )
 
     def declined(self, item: object, *, moves: bool) -> None:
         if moves:
@@ -207,11 +202,13 @@ class Reporter:
         self._reasons.add(reason)
         return is_new
 
-    def _report_limited(self, level: int, event: str, **fields: Any) -> None:
-        """Report a problem of one item. Thousands of items may have it at once, so most are only counted."""
+    def _report_limited(self, level: int, event: str, **fields: Any) -> bool:
+        """Report a problem of one item unless too many had it since the last check; return whether it did."""
         self._messages[event] += 1
-        if self._messages[event] <= MESSAGES:
-            log.report(level, event, **fields)
+        if self._messages[event] > MESSAGES:
+            return False
+        log.report(level, event, **fields)
+        return True
 
     def _report_flood(self) -> None:
         self._reasons.clear()

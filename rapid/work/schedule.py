@@ -12,9 +12,9 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 from weakref import WeakKeyDictionary
 
-from rapid.arguments import require_bool, require_callable, require_number
+from rapid.arguments import require_bool, require_callable
 from rapid.durations import Duration, to_seconds
-from rapid.errors import SettingsError, StateError
+from rapid.errors import StateError
 from rapid.log import log
 from rapid.protocol.recovery.embargo import embargo_time
 from rapid.runtime.agreed_values import compare_and_set, read_value, values_refusal
@@ -22,13 +22,12 @@ from rapid.runtime.clock import clock, wall_clock_ns
 from rapid.runtime.environment import environment
 from rapid.views.token import FencingToken
 from rapid.work import schedule_peers as peers
-from rapid.work.cron_syntax import read_cron
 from rapid.work.schedule_job import Job, ScheduledJob, choose_name
+from rapid.work.schedule_options import create_ticks, read_duration, warn_of_flags
 from rapid.work.schedule_peers import CLOCK_TOLERANCE, Answer, CheckedClock, Entered
 from rapid.work.schedule_record import PREFIX, VERSION, Missed, Progress, adopt, find_era, find_missed, merge
-from rapid.work.singleton import singleton
-from rapid.work.ticks import SECOND, CronTicks, PeriodicTicks, Ticks, to_datetime
-from rapid.work.zones import describe_zone, load_zone
+from rapid.work.schedule_singleton import ScheduleSingleton
+from rapid.work.ticks import SECOND, to_datetime
 
 if TYPE_CHECKING:
     from rapid.cluster import Cluster
@@ -40,7 +39,6 @@ LONGEST_SLEEP = 1.0
 """Seconds between two readings of the wall clock, which may be set at any time."""
 HUNG_AFTER = 60 * SECOND
 """For how long a job may keep the next tick waiting, unless ``max_lateness`` is shorter."""
-YEAR = 366 * 86400
 LATE = "they are later than max_lateness"
 
 
@@ -104,11 +102,11 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
     ) -> None:
         require_callable("job", job, "an async function of a tick and a fencing token")
         require_bool("at_least_once", at_least_once)
-        self._max_lateness = round(_read_duration("max_lateness", max_lateness) * SECOND)
+        self._max_lateness = round(read_duration("max_lateness", max_lateness) * SECOND)
         self._cluster = cluster
         self._name = choose_name(name, job)
         self._key = PREFIX + self._name
-        self._singleton = _Seat(
+        self._singleton = ScheduleSingleton(
             cluster,
             self._run,
             name=self._key,
@@ -118,9 +116,18 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             drain=self._drain,
             handoff_timeout=to_seconds("handoff_timeout", handoff_timeout),
         )
-        self._ticks, self._zone = _create_ticks(every, cron, timezone, 2 * cluster.settings.batch_max_delay)
-        seconds = None if timeout is None else _read_duration("timeout", timeout)
+        self._ticks, self._zone = create_ticks(
+            self._name, every, cron, timezone, 2 * cluster.settings.batch_max_delay
+        )
+        seconds = None if timeout is None else read_duration("timeout", timeout)
         self._job = ScheduledJob(cluster, self._name, job, self._zone, seconds)
+        warn_of_flags(
+            self._name,
+            every=every,
+            max_lateness=max_lateness,
+            timeout=timeout,
+            handoff_timeout=handoff_timeout,
+        )
         self._at_least_once = at_least_once
         self._draining = asyncio.Event()
         self._stepping = asyncio.Lock()
@@ -142,17 +149,17 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
 
     async def __aenter__(self) -> Self:
         client = self._cluster.lease_client
-        self._member = _Schedules.of(client)
-        if twin := self._member.find(self._name):
+        self._member, self._schedules = client.member, _Schedules.of(client)
+        if twin := self._schedules.find(self._name):
             if not twin._job.is_same(self._job):
                 raise StateError(
                     f"this member already runs the schedule {self._name!r} with another job, "
                     f"{twin._job.name}; give each schedule its own name="
                 )
             self._stepping = twin._stepping
-        with self._cluster._require_bound().environment.entered():
+        with self._member.environment.entered():
             await self._singleton.__aenter__()
-            self._member.add(self)
+            self._schedules.add(self)
             self._watcher = asyncio.create_task(self._watch())
         self._warn_of_older_members()
         return self
@@ -165,7 +172,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         try:
             await self._singleton.__aexit__(kind, error, trace)
         finally:
-            self._member.remove(self)
+            self._schedules.remove(self)
             self._watcher.cancel()
             self._report_unstarted()
             self._show_problem("conflict", None)
@@ -201,7 +208,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         while not draining.is_set():
             async with self._stepping:
                 # of two blocks with one job on this member, the later one has the newer rule
-                pause = await self._step(token) if self._member.find(self._name) is self else inf
+                pause = await self._step(token) if self._schedules.find(self._name) is self else inf
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(pause, LONGEST_SLEEP)):
                     await draining.wait()
@@ -248,8 +255,8 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
     async def _read_time(self) -> int:
         """Return the time, and note whether this owner has stood still for long enough to have a rival."""
         settings = self._cluster.settings
-        calls, find_peers = self._cluster.lease_client.member.calls, self._singleton.find_peers
-        now = await self._member.clock.read(calls, find_peers, settings.probe_timeout)
+        calls, find_peers = self._member.calls, self._singleton.find_peers
+        now = await self._schedules.clock.read(calls, find_peers, settings.probe_timeout)
         before, self._stepped_at = self._stepped_at, clock()
         if self._stepped_at - before > LONGEST_SLEEP + embargo_time(settings):
             self._owned_since = self._stepped_at
@@ -293,7 +300,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             await self._run_tick(claimed, token)
 
     async def _run_tick(self, claimed: Progress, token: FencingToken) -> None:
-        started = read_clock() + self._member.clock.offset
+        started = read_clock() + self._schedules.clock.offset
         hung_at = max(started, self._ticks.find_next(claimed.tick)) + min(self._max_lateness, HUNG_AFTER)
 
         async def watch_job() -> None:
@@ -381,7 +388,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             return
         self._reported = other
         reason = f"{endpoint} runs {theirs.job} ({theirs.rule}), and this member has {mine[0]} ({mine[1]})"
-        self._cluster.lease_client.member.count("schedule_conflicts")
+        self._member.count("schedule_conflicts")
         log.report(
             WARNING, "members differ in a schedule, and only one job runs", schedule=self._name, reason=reason
         )
@@ -413,7 +420,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
 
     def _report_missed(self, missed: list[Missed]) -> None:
         for count, tick, reason in missed:
-            self._cluster.lease_client.member.count("ticks_missed", count)
+            self._member.count("ticks_missed", count)
             first = to_datetime(tick, self._zone).isoformat()
             log.report(
                 WARNING, "ticks were missed", schedule=self._name, count=count, first=first, reason=reason
@@ -423,35 +430,9 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         return (owner := self.owner()) is not None and owner.endpoint == self._cluster.endpoint
 
     async def _ask(self, members: list[Endpoint]) -> dict[Endpoint, Entered]:
-        calls, seconds = self._cluster.lease_client.member.calls, 3 * self._cluster.settings.probe_timeout
+        calls, seconds = self._member.calls, 3 * self._cluster.settings.probe_timeout
         answers = await peers.ask(calls, members, [self._name], seconds)
         return {at: one.schedules[self._name] for at, one in answers.items() if self._name in one.schedules}
-
-
-class _Seat(singleton):
-    """The singleton whose owner runs a schedule."""
-
-    def find_peers(self) -> list[Endpoint]:
-        """Return the other members that have entered the block."""
-        me = self._cluster.lease_client.member.endpoint
-        members = self._cluster.view.offering("singleton", self._job.name).members
-        return [member.endpoint for member in members if member.endpoint != me]
-
-    def is_eligible(self) -> bool:
-        """Return whether ``role`` and ``where`` allow this member to own the schedule."""
-        if self._role is None and self._where is None:
-            return True
-        me = self._cluster.view.member(self._cluster.lease_client.member.endpoint)
-        if me is None or self._role not in (None, me.metadata.get("role")):
-            return False
-        return self._where is None or bool(self._where(me))
-
-    def show_hang(self, *, hung: bool) -> None:
-        self._require_entered().state.job_hangs = hung
-
-    def decline(self) -> None:
-        """Have the views prefer the other members."""
-        self._require_entered().state.decline(self._job.name)
 
 
 class _Schedules:
@@ -487,36 +468,3 @@ class _Schedules:
     def _answer(self, names: list[str] | None) -> Answer:
         found = {name: self.find(name) for name in (list(self._blocks) if names is None else names)}
         return Answer(read_clock(), {name: block._describe() for name, block in found.items() if block})
-
-
-def _read_duration(field: str, value: Duration) -> float:
-    seconds = to_seconds(field, value)
-    require_number(field, seconds)
-    if not 0 < seconds <= YEAR:
-        raise SettingsError(field, f"{seconds} s; take more than 0 and at most a year")
-    return seconds
-
-
-def _create_ticks(
-    every: Duration | None, cron: str | None, timezone: str | tzinfo, shortest: float
-) -> tuple[Ticks, tzinfo]:
-    zone = load_zone(timezone)
-    if cron is not None:
-        if every is not None:
-            raise SettingsError("cron", "not allowed with every; give one of them")
-        if (named := read_cron(cron)[1]) is not None:
-            given, zone = describe_zone(zone), load_zone(named)
-            if given not in ("UTC", describe_zone(zone)):
-                raise SettingsError("timezone", f"{given}, but cron names the time zone {named}; give one")
-        return CronTicks(cron, zone), zone
-    if every is None:
-        raise SettingsError("every", "missing; give every=SECONDS or cron='*/5 * * * *'")
-    if isinstance(every, str) and (every.startswith("@") or "*" in every):
-        raise SettingsError("every", f"{every!r:.120} is a cron expression; pass it as cron=")
-    seconds = to_seconds("every", every)
-    require_number("every", seconds)
-    if not shortest <= seconds <= YEAR:
-        raise SettingsError(
-            "every", f"{seconds} s; take {shortest:g} s to a year, since a tick is a view change"
-        )
-    return PeriodicTicks(seconds), zone

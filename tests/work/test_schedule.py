@@ -346,3 +346,28 @@ async def job(tick, token):
 async def test_bad_arguments_are_refused_by_name(arguments, message):
     with pytest.raises(rapid.SettingsError, match=message):
         rapid.schedule(rapid.Cluster("127.0.0.1:0"), **{"job": job, **arguments})
+
+
+@pytest.mark.parametrize(
+    ("arguments", "is_doubtful"),
+    [
+        ({"every": True}, True),
+        ({"every": 5, "timeout": True}, True),
+        ({"cron": "*/90 * * * *"}, True),
+        ({"cron": "0 */36 * * *"}, True),
+        ({"cron": "0 0 * * */14"}, True),
+        ({"every": 1}, False),
+        ({"cron": "*/60 */24 * * *"}, False),
+    ],
+)
+@virtual
+async def test_a_doubtful_argument_is_warned_of_and_the_schedule_runs(network, arguments, is_doubtful):
+    ticks = []
+
+    async def job(tick, token):
+        ticks.append(tick)
+
+    async with rapid.schedule(await network.add(), job, **arguments):
+        assert bool(logged(network, "a schedule has a doubtful argument")) == is_doubtful
+        if "every" in arguments:
+            await network.until(lambda: ticks)
