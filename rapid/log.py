@@ -135,8 +135,9 @@ def _has_receiver(source: logging.Logger, level: int) -> bool:
 
 
 def _uses_structlog() -> bool:
-    structlog = sys.modules.get("structlog")
-    return structlog is not None and structlog.is_configured()
+    # another thread may be in the middle of importing it
+    is_configured = getattr(sys.modules.get("structlog"), "is_configured", None)
+    return is_configured is not None and is_configured()
 
 
 def _is_enabled_in_structlog(level: int) -> bool:

@@ -240,6 +240,15 @@ def test_an_event_below_the_loggers_level_starts_no_thread(handled: list[logging
     assert [record.levelname for record in handled] == ["WARNING"]
 
 
+def test_events_are_logged_while_another_thread_imports_structlog(handled, monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "structlog", type(sys)("structlog"))
+    log = Log()
+    assert log.is_enabled_for(logging.WARNING)
+    log.warning("an event")
+    assert log.flush()
+    assert [record.getMessage() for record in handled] == ["an event"]
+
+
 def test_events_are_logged_by_structlog_where_that_is_configured() -> None:
     log = Log()
     with capture_logs() as logs:
