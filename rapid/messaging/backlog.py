@@ -18,8 +18,8 @@ class Backlog:
     reveals each gap.
     """
 
-    def __init__(self, limit: int) -> None:
-        self.start = self.end = 0
+    def __init__(self, limit: int, start: int = 0) -> None:
+        self.start = self.end = start
         """The numbers of the oldest message and of the next one."""
         self._limit = limit
         self._size = 0
@@ -49,6 +49,9 @@ class Backlog:
     def release(self, position: int) -> None:
         """Forget the messages before this position."""
         with self._lock:
+            if position == self.end:  # at once, and a dict does not shrink otherwise
+                self._payloads.clear()
+                self.start, self._size = position, 0
             while self.start < position:
                 self._drop_oldest()
 

@@ -1,9 +1,9 @@
 """The wire format of published messages.
 
 Two blocks exchange batches: a request holds messages, and its response is a batch without any. An empty batch
-serves as a greeting and as a heartbeat. Little-endian::
+serves as a greeting and as a poll. Little-endian::
 
-    session: u64   addressee: u64   first: u64   heartbeat: f32   flags: u8   count: u32
+    origin: u64   session: u64   addressee: u64   first: u64   flags: u8   count: u32
     count lengths: u32   count payloads
 
 Another format needs another service name.
@@ -22,21 +22,23 @@ LISTENS = 1
 """The block has a handler, and wants published messages."""
 LAST = 2
 """The block ends, and no message follows this batch."""
+FINAL = 4
+"""The member leaves, and no block follows the one that has ended."""
 
-_HEADER = struct.Struct("<QQQfBI")
+_HEADER = struct.Struct("<QQQQBI")
 
 
 class Batch(NamedTuple):
     """Consecutive messages of one block."""
 
+    origin: int
+    """The random identity of the sequence of numbers, which the sender's blocks of one name share."""
     session: int
-    """The random identity of the sending block."""
+    """The random identity of the sending block; 0 in a batch of the ledger."""
     addressee: int
     """The session of the block that may take the messages, or 0 while it is unknown."""
     first: int
     """The number of the first message. The addressee will get none with a lower number."""
-    heartbeat: float
-    """The most seconds until the next batch."""
     flags: int
     payloads: Sequence[bytes] = ()
 
@@ -49,12 +51,12 @@ class Batch(NamedTuple):
     def decode(cls, data: bytes) -> Batch:
         """Return the batch in these bytes, or raise :class:`WireError`."""
         try:
-            session, addressee, first, heartbeat, flags, count = _HEADER.unpack_from(data)
+            origin, session, addressee, first, flags, count = _HEADER.unpack_from(data)
             lengths = struct.unpack_from(f"<{count}I", data, _HEADER.size)
         except struct.error as error:
             raise WireError("call") from error
         bounds = list(accumulate(lengths, initial=_HEADER.size + 4 * count))
-        if bounds[-1] != len(data) or not session or not heartbeat > 0:
+        if bounds[-1] != len(data):
             raise WireError("call")
         payloads = [data[start:end] for start, end in pairwise(bounds)]
-        return cls(session, addressee, first, heartbeat, flags, payloads)
+        return cls(origin, session, addressee, first, flags, payloads)

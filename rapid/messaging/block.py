@@ -26,6 +26,7 @@ from rapid.errors import (
 from rapid.log import log
 from rapid.messaging.exchange import Exchange
 from rapid.messaging.inbox import Inbox
+from rapid.messaging.ledger import Ledger
 from rapid.overlay.member import Endpoint, Member, as_endpoint
 from rapid.views.view import Evicted, QuorumLost, ViewChange, ViewGap
 from rapid.work.calls import check_bytes
@@ -72,15 +73,16 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             concurrently. Its result, bytes or None, is the response to a call. Without it the block only
             sends.
         missed: A function without arguments, async or plain. It is called after a gap in a sender's
-            messages, when a sender falls silent or a member is gone without saying that it has sent
-            everything, and when this member is evicted, loses the quorum or is closed.
+            messages, after ``handle`` has raised for one, while a member is silent, when one is gone without
+            saying that it has sent everything, and when this member is evicted, loses the quorum or is
+            closed.
         queue_limit: The most bytes that wait to be sent, and again the most that wait for ``handle``. Each
             message counts 128 bytes more than its payload. Beyond the limit the oldest are dropped.
 
     Raises:
         SettingsError: An argument is not valid.
-        StateError: The block is entered before the member has started, a second time, or while this member
-            is in another block of this name.
+        StateError: The block is entered before the member has started, while it leaves, a second time, or
+            while this member is in another block of this name.
     """
 
     def __init__(
@@ -118,25 +120,19 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     async def __aenter__(self) -> Self:
         if self._entered:
             raise StateError("this block can be entered once; make a new one")
-        self._cluster._require_member()
+        member, service = self._cluster._require_member(), f"publish:{self._name}"
         client = self._client = self._cluster.lease_client
         self._loop, self._context = asyncio.get_running_loop(), copy_context()
         me = Member(self._cluster.endpoint, self._cluster.node_id)
         self._inbox = Inbox(me, self._queue_limit, self._deliver, self._report_gap, self._spawn)
-        self._exchange = Exchange(
-            client,
-            service := f"publish:{self._name}",
-            self._inbox,
-            self._queue_limit,
-            self._spawn,
-            self._report_drop,
-            listens=self._handle is not None,
-        )
         with ExitStack() as stack:
-            try:
-                stack.callback(client.member.calls.serve(service, self._exchange.answer))
-            except StateError:
-                raise StateError(f"this member is already in {self!r}; share that block") from None
+            account = Ledger.of(member).open(service, self._queue_limit)
+            stack.callback(setattr, account, "is_open", False)
+            listens = self._handle is not None
+            self._exchange = Exchange(
+                client, service, self._inbox, account, self._spawn, self._report_drop, listens=listens
+            )
+            stack.callback(client.member.calls.serve(service, self._exchange.answer))
             if self._handle is not None:
                 stack.callback(client.member.calls.serve(f"ask:{self._name}", self._answer))
             stack.callback((changes := self._cluster.changes()).close)
@@ -144,7 +140,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             self._services = stack.pop_all()
         self._entered = self._open = True
         self._spawn(self._follow(changes))
-        self._spawn(self._exchange.keep_alive())
+        if listens:
+            self._spawn(self._exchange.watch())
         try:
             await self._exchange.greet(GREETING_TIMEOUT)
         except BaseException:
@@ -340,7 +337,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     async def _deliver(self, sender: Member, payload: bytes) -> None:
         assert self._handle is not None, "only a block with a handler listens"
-        await self._run(self._handle, sender, payload)
+        if not await self._run(self._handle, sender, payload):
+            await self._report_gap(sender, "the handler has raised an exception")
 
     async def _report_gap(self, sender: Member, reason: str) -> None:
         if self._handle is None:
@@ -353,7 +351,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         if self._missed is not None:
             await self._run(self._missed)
 
-    async def _run(self, function: Callable[..., object], *arguments: object) -> None:
+    async def _run(self, function: Callable[..., object], *arguments: object) -> bool:
+        """Call a function of the application, and return whether it has succeeded."""
         try:
             result = function(*arguments)
             if result is not None and inspect.isawaitable(result):
@@ -363,6 +362,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             if (task := asyncio.current_task()) is not None and task.cancelling():
                 raise
             self._report_failure("messages_failed", error)
+            return False
+        return True
 
     def _report_drop(self, listener: Member, count: int) -> None:
         self._client.member.count("messages_dropped", count)

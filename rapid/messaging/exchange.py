@@ -2,6 +2,9 @@
 
 Blocks greet each other over the call transport. Offers in the metadata would need a quorum, and would cost a
 view change at each entry and exit.
+
+A sender that cannot reach a listener cannot tell it of a loss either. So each listener polls the quiet
+members of its view, also those without a block, and reports those that do not answer.
 """
 
 from __future__ import annotations
@@ -9,12 +12,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial
+from heapq import nlargest
 from math import inf
 from typing import TYPE_CHECKING, Any
 
 from rapid.errors import CallError, NotExecuted, ServiceAbsent, WireError
-from rapid.messaging.backlog import Backlog
 from rapid.messaging.batch import LAST, LISTENS, Batch
+from rapid.messaging.ledger import LEDGER_SERVICE, Account
 from rapid.overlay.member import Endpoint, Member
 from rapid.runtime.environment import environment
 from rapid.transport.mailbox import Mailbox
@@ -23,16 +27,20 @@ if TYPE_CHECKING:
     from rapid.messaging.inbox import Inbox
     from rapid.runtime.lease_client import LeaseClient
 
-HEARTBEAT = 3.0
-"""Seconds between the batches to an idle listener."""
-HEARTBEATS_PER_SECOND = 10.0
-"""With many listeners the heartbeats slow down to this rate in all."""
+TICK = 3.0
+"""Seconds between a listener's looks at its peers. It counts ticks, so its own pauses are no silence."""
+QUIET_TICKS = {True: 2, False: 5}
+"""Ticks after which a quiet peer is polled, by whether it is in the block."""
+POLLS_PER_TICK = 30
+"""The most new polls in a tick, for each of those two kinds."""
+SILENT_TICKS = 3
+"""Ticks of an unanswered poll after which, and again after which, a peer's messages count as missed."""
+TIMEOUT = 6.0
+"""Seconds that the answer to a small batch may take."""
 FIRST_PAUSE, LONGEST_PAUSE = 0.02, 1.0
 """Seconds between the attempts to send a batch."""
 SLOWEST_LINK = 100_000
 """Bytes per second that the timeout of a batch allows for."""
-
-_farewells: set[asyncio.Task[None]] = set()
 
 
 class Peer:
@@ -53,7 +61,12 @@ class Peer:
         """Whether it has confirmed the last batch."""
         self.due = True
         """Whether it needs a batch even when there is no message."""
+        self.quiet = self.unanswered = 0
+        """The ticks since it was last heard, and since it was polled."""
         self.task: asyncio.Task[None] | None = None
+
+    def mark_heard(self) -> None:
+        self.quiet = self.unanswered = 0
 
 
 class Exchange:
@@ -67,7 +80,7 @@ class Exchange:
         client: LeaseClient,
         service: str,
         inbox: Inbox,
-        limit: int,
+        account: Account,
         spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
         dropped: Callable[[Member, int], None],
         *,
@@ -81,12 +94,12 @@ class Exchange:
         self._dropped = dropped
         self._listens = listens
         self._session = environment().random.getrandbits(63) + 1
-        self._backlog = Backlog(limit)
+        self._account = account
+        self._backlog = account.backlog
         self._loop = asyncio.get_running_loop()
         self._mailbox = Mailbox(self._loop)
         self._view: object = None
-        self._heartbeat = HEARTBEAT
-        self._own_position = 0
+        self._own_position = self._backlog.end
         self._scheduled = self._closing = self._stopped = False
         self._releasing = False
         self._waiters: list[asyncio.Future[None]] = []
@@ -122,16 +135,22 @@ class Exchange:
                 peer.task.cancel()
         self.wake()
 
-    async def keep_alive(self) -> None:
-        """Send heartbeats, and watch for those of the others."""
+    async def watch(self) -> None:
+        """Poll the quiet peers, and report the silent ones for as long as they are."""
         while True:
-            await asyncio.sleep(self._heartbeat)
-            self._inbox.check_silence(self._loop.time())
-            present = [peer for peer in self.peers.values() if peer.present]
-            self._heartbeat = max(HEARTBEAT, len(present) / HEARTBEATS_PER_SECOND)
-            for peer in present:
-                peer.due |= peer.listens
-                self._start(peer)
+            await asyncio.sleep(TICK)
+            for peer in self.peers.values():
+                peer.quiet += 1
+                peer.unanswered += bool(peer.unanswered)
+                if peer.unanswered and peer.unanswered % SILENT_TICKS == 0:
+                    self._inbox.suspect(peer.member, "is silent")
+            unpolled = [peer for peer in self.peers.values() if not peer.unanswered]
+            for present, ticks in QUIET_TICKS.items():
+                quiet = [peer for peer in unpolled if peer.present is present and peer.quiet >= ticks]
+                for peer in nlargest(POLLS_PER_TICK, quiet, key=lambda peer: peer.quiet):
+                    peer.due, peer.unanswered = True, 1
+                    self._start(peer)
+            self._inbox.forget_former(self._client.view or ())
 
     async def answer(self, sender: Endpoint, request: bytes) -> bytes:
         """Take a batch, and tell its sender where this block's messages for it begin."""
@@ -144,6 +163,7 @@ class Exchange:
     async def greet(self, seconds: float) -> None:
         """Wait until each member has answered, so that its later messages come here."""
         self.follow_view()
+        self._take_own(self._own_position, [])
         await self._until(lambda: all(peer.greeted for peer in self.peers.values()), seconds)
 
     async def flush(self, seconds: float) -> bool:
@@ -166,18 +186,17 @@ class Exchange:
             pass
 
     def stop(self) -> None:
-        """Send nothing more, except that listeners that lack messages learn so."""
+        """Send nothing more. Listeners that lack messages learn so from the ledger."""
         self._stopped = True
         self.wake()
         end = self._backlog.end
         for peer in self.peers.values():
             if peer.present and peer.listens and peer.position < end:
                 self._dropped(peer.member, end - peer.position)
-                last = Batch(self._session, 0, end, HEARTBEAT, LAST).encode()
-                self._client.member.call(
-                    partial(_bid_farewell, self._client, peer.member, self._service, last)
-                )
         self._backlog.release(end)
+        self._account.listeners = {
+            at: None for at, peer in self.peers.items() if peer.finished and peer.listens
+        }
 
     def _send_all(self) -> None:
         self._scheduled = False
@@ -187,24 +206,28 @@ class Exchange:
         for peer in self.peers.values():
             self._start(peer)
         while self._listens and self._own_position < self._backlog.end:
-            first, payloads = self._backlog.read(self._own_position)
-            self._own_position = first + len(payloads)
-            self._inbox.accept(self._me, Batch(self._session, 0, first, inf, 0, payloads), 0.0)
+            self._take_own(*self._backlog.read(self._own_position))
         self.wake()
+
+    def _take_own(self, first: int, payloads: list[bytes]) -> None:
+        self._own_position = first + len(payloads)
+        self._inbox.accept(self._me, Batch(self._account.origin, self._session, 0, first, 0, payloads))
 
     def _start(self, peer: Peer) -> None:
         if (peer.task is None or peer.task.done()) and not self._stopped and self._needs_batch(peer):
             peer.task = self._spawn(self._send(peer))
 
     def _needs_batch(self, peer: Peer) -> bool:
-        if not peer.present or peer.finished:
+        if not peer.present:
+            return peer.due and self._listens
+        if peer.finished:
             return False
         return peer.due or self._closing or (peer.listens and peer.position < self._backlog.end)
 
     async def _send(self, peer: Peer) -> None:
         pause = FIRST_PAUSE
         while self._needs_batch(peer) and not self._client.closed:
-            if await self._send_batch(peer):
+            if await (self._send_batch(peer) if peer.present else self._audit(peer)):
                 pause = FIRST_PAUSE
                 self.wake()
             else:
@@ -224,18 +247,19 @@ class Exchange:
             peer.position = first
         batch = self._compose(peer, first, payloads)
         request = batch.encode()
-        timeout = 2 * HEARTBEAT + len(request) / SLOWEST_LINK
+        timeout = TIMEOUT + len(request) / SLOWEST_LINK
         try:
             response = await self._client.member.calls.request(
                 peer.member.endpoint, self._service, request, timeout
             )
             answer = self._decode(response)
-        except CallError as error:
-            if not isinstance(error, ServiceAbsent):
-                return False
+        except ServiceAbsent:
             if peer.session == session:  # otherwise it has entered meanwhile
-                peer.present, peer.greeted = False, True
+                peer.present, peer.due = False, True
+                peer.greeted |= not self._listens  # a listener asks its ledger first
             return True
+        except CallError:
+            return False
         if peer.session not in (session, answer.session):  # a later block has greeted meanwhile
             return True
         self._learn(peer, answer)
@@ -244,10 +268,26 @@ class Exchange:
             peer.finished = bool(batch.flags & LAST)
         return peer.session == answer.session
 
+    async def _audit(self, peer: Peer) -> bool:
+        """Ask a member without a block what it has published, and return whether an answer came."""
+        peer.due, at = False, peer.member.endpoint
+        try:
+            if count := await self._client.member.calls.request(
+                at, LEDGER_SERVICE, self._service.encode(), TIMEOUT
+            ):
+                self._inbox.accept(peer.member, self._decode(count))
+        except ServiceAbsent:  # it has never had a block of messages
+            pass
+        except CallError:
+            return False
+        peer.mark_heard()
+        peer.greeted = True
+        return True
+
     def _compose(self, peer: Peer, first: int, payloads: list[bytes]) -> Batch:
         last = self._closing and first + len(payloads) == self._backlog.end
         flags = LISTENS * self._listens | LAST * last
-        return Batch(self._session, peer.session, first, self._heartbeat, flags, payloads)
+        return Batch(self._account.origin, self._session, peer.session, first, flags, payloads)
 
     def _decode(self, data: bytes) -> Batch:
         try:
@@ -258,18 +298,19 @@ class Exchange:
 
     def _learn(self, peer: Peer, batch: Batch) -> None:
         """Take a request or a response of a peer."""
+        peer.mark_heard()
         # the last batch of an earlier block may come after the greeting of its successor
-        if batch.session != peer.session and not (peer.session and batch.flags & LAST):
+        if batch.session not in (0, peer.session) and not (peer.session and batch.flags & LAST):
             if peer.session or not peer.present:  # a new block gets what is published from now on
                 peer.position = self._backlog.end
             peer.session, peer.present, peer.finished = batch.session, True, False
-        if batch.session == peer.session:
+        if batch.session and batch.session == peer.session:
             peer.listens = bool(batch.flags & LISTENS)
             peer.present &= not batch.flags & LAST
         if self._listens:
             if batch.addressee not in (0, self._session):  # for an earlier block on this member
                 batch = batch._replace(first=batch.first + len(batch.payloads), payloads=())
-            self._inbox.accept(peer.member, batch, self._loop.time())
+            self._inbox.accept(peer.member, batch)
         if not (peer.greeted and peer.present):
             peer.greeted = True
             self.wake()
@@ -306,20 +347,3 @@ class Exchange:
         except TimeoutError:
             return False
         return True
-
-
-def _bid_farewell(client: LeaseClient, member: Member, service: str, last: bytes) -> None:
-    """Repeat the last batch of a block on the library's thread, which outlasts the block's event loop."""
-
-    async def repeat() -> None:
-        while not client.closed and client.view is not None and member in client.view:
-            try:
-                await client.member.calls.request(member.endpoint, service, last, 2 * HEARTBEAT)
-            except CallError as error:
-                if not isinstance(error, ServiceAbsent) and not client.closed:
-                    await asyncio.sleep(LONGEST_PAUSE / 2)
-                    continue
-            return
-
-    _farewells.add(task := asyncio.get_running_loop().create_task(repeat()))
-    task.add_done_callback(_farewells.discard)

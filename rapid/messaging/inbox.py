@@ -4,33 +4,29 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
-from math import inf
+from collections.abc import Awaitable, Callable, Container, Coroutine
 from typing import Any
 
 from rapid.messaging.backlog import OVERHEAD
-from rapid.messaging.batch import LAST, Batch
+from rapid.messaging.batch import FINAL, Batch
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import Member
 
-SILENT_HEARTBEATS = 3
-"""Heartbeats that a sender may omit before its messages count as missed."""
 STREAMS_REMEMBERED = 1024
-"""Streams that are kept after they have ended or fallen silent, to recognise a repeated batch."""
+"""Streams that are kept after their senders were removed, to recognise a repeated batch if one returns."""
 DELIVERIES_PER_TURN = 64
 """Handlers that do not wait give the event loop a turn after so many messages."""
 
 
 class Stream:
-    """The messages of one sending block."""
+    """The messages of one sender."""
 
     def __init__(self, sender: Member, expected: int) -> None:
         self.sender = sender
         self.expected = expected
         """The number of the next message."""
-        self.deadline = inf
-        """When the sender counts as silent. Infinite once that was reported, or the stream is complete."""
-        self.complete = False
+        self.is_final = False
+        """Whether the sender has said that it will publish nothing more."""
         self.queue: deque[bytes | str] = deque()
         """Payloads, and between them the reason for each gap."""
         self.size = 0
@@ -71,12 +67,11 @@ class Inbox:
         """The deliveries that are under way."""
         return [one.task for one in (*self._streams.values(), self._notices) if one.task and not one.is_idle]
 
-    def accept(self, sender: Member, batch: Batch, now: float) -> None:
+    def accept(self, sender: Member, batch: Batch) -> None:
         """Queue the messages of a batch that are new."""
-        stream = self._streams.get(batch.session)
+        stream = self._streams.get(batch.origin)
         if stream is None:
-            self._interrupt(sender, "its block has ended before it had sent everything")
-            stream = self._streams[batch.session] = Stream(sender, batch.first if self.entering else 0)
+            stream = self._streams[batch.origin] = Stream(sender, batch.first if self.entering else 0)
         stream.sender = sender
         if batch.first > stream.expected:
             self._add_gap(stream, f"{batch.first - stream.expected} of its messages did not arrive")
@@ -89,43 +84,31 @@ class Inbox:
             stream.size += size
             self._size += size
             self._start(stream)
-        stream.complete |= bool(batch.flags & LAST)
-        stream.deadline = inf if stream.complete else now + SILENT_HEARTBEATS * batch.heartbeat
+        stream.is_final |= bool(batch.flags & FINAL)
 
     def remove(self, gone: Removal) -> None:
-        """Report a member that is gone, unless it has left after it had sent everything."""
-        member = Member(gone.endpoint, gone.node_id)
-        reason = "it has left before it had sent everything" if gone.left else "it has failed"
-        if self._interrupt(member, reason):
-            return
-        streams = [stream for stream in self._streams.values() if stream.sender.node_id == gone.node_id]
-        if not (gone.left and streams and streams[-1].complete):
-            # it may have entered a block that never reached this member
-            self.notify(f"{gone.endpoint} has {'left' if gone.left else 'failed'}")
+        """Report a member that is gone, unless it has accounted for all its messages."""
+        if not self._find(gone.member).is_final:
+            self.suspect(gone.member, "has left without a farewell" if gone.left else "has failed")
+
+    def suspect(self, sender: Member, reason: str) -> None:
+        """Report that messages of one sender may be lost."""
+        self._add_gap(self._find(sender), f"{sender.endpoint} {reason}")
 
     def notify(self, reason: str) -> None:
         """Report that messages of any sender may be lost."""
         self._add_gap(self._notices, reason)
 
-    def check_silence(self, now: float) -> None:
-        """Report the senders whose heartbeats are overdue, and forget the oldest former ones."""
-        for stream in self._streams.values():
-            if now > stream.deadline:
-                stream.deadline = inf
-                self._add_gap(stream, "it is silent")
-        former = [key for key, one in self._streams.items() if one.deadline == inf and one.is_idle]
-        for key in former[:-STREAMS_REMEMBERED]:
-            del self._streams[key]
+    def forget_former(self, view: Container[Member]) -> None:
+        """Forget the oldest streams of senders that are not in the view."""
+        if len(self._streams) > STREAMS_REMEMBERED:
+            former = [key for key, one in self._streams.items() if one.sender not in view and one.is_idle]
+            for key in former[:-STREAMS_REMEMBERED]:
+                del self._streams[key]
 
-    def _interrupt(self, sender: Member, reason: str) -> bool:
-        """Report the open streams from a member's address, and return whether there were any."""
-        found = [
-            s for s in self._streams.values() if s.sender.endpoint == sender.endpoint and s.deadline < inf
-        ]
-        for stream in found:
-            stream.deadline = inf
-            self._add_gap(stream, reason)
-        return bool(found)
+    def _find(self, sender: Member) -> Stream:
+        found = (stream for stream in self._streams.values() if stream.sender.node_id == sender.node_id)
+        return next(found, self._notices)
 
     def _make_room(self, size: int) -> None:
         """Drop the longest queues until so many more bytes fit."""

@@ -102,6 +102,8 @@ class MemberRun:
         self.lease = LeaseClient(self, feed, options.settings, idle=options.metadata.items() >= IDLE.items())
         self._calls: Calls | None = None
         self._calls_lock = threading.Lock()
+        self.farewell: Callable[[Callable[[], None]], None] = lambda leave: leave()
+        """Sends what must reach the others before this member leaves, and then calls its argument."""
 
     def bind(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
         """Begin to listen. The future fails with :class:`BindError` or :class:`TLSError`."""
@@ -171,7 +173,7 @@ class MemberRun:
 
     def leave(self) -> Future[bool]:
         """Leave the cluster. The future tells whether the other members agreed."""
-        self._driver.leave()
+        self.farewell(self._driver.leave)
         return self._left
 
     def retire(self) -> Future[None]:
@@ -236,7 +238,7 @@ class MemberRun:
         if self._durable and not (node is not None and node.is_leaving):
             self._driver.stop()
         else:
-            self._driver.leave()
+            self.leave()
 
     def _handle_event(self, event: Event) -> None:
         if self._failed:

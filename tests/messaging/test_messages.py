@@ -1,6 +1,7 @@
 """The promises of rapid.messages."""
 
 import asyncio
+from contextlib import AsyncExitStack
 
 import pytest
 
@@ -164,11 +165,75 @@ async def test_a_block_that_never_reached_a_listener_tells_it_later(network):
 
 
 @virtual
-async def test_a_failing_handler_is_counted_and_gets_the_next_message(network):
+async def test_a_second_block_that_never_reached_a_listener_is_announced_at_the_leave(network):
+    a, b, *_ = await network.start(5)
+    async with Listener(b) as listener:
+        async with rapid.messages(a, "topic") as peers:
+            peers.publish(b"first")
+        network.cut(a, b)
+        async with rapid.messages(a, "topic") as peers:
+            peers.publish(b"lost")
+        await a.leave()
+        await network.until(lambda: b.view.size == 4)
+        await network.until(lambda: listener.events == [b"first", MISSED], timeout=0.1)
+
+
+@virtual
+async def test_a_listener_whose_greeting_came_too_late_is_told(network):
+    a, b, *_ = await network.start(5)
+    async with AsyncExitStack() as stack:
+        async with rapid.messages(a, "topic") as peers:
+            network.cut(a, b)
+            listener = await stack.enter_async_context(Listener(b))
+            peers.publish(b"lost")
+        network.heal()
+        await network.until(lambda: listener.events == [MISSED], timeout=8)
+
+
+@virtual
+async def test_a_listener_is_told_for_as_long_as_a_member_is_out_of_reach(network):
+    a, b, *_ = await network.start(5)
+    async with Listener(b) as listener:
+        network.cut(a, b)
+        async with rapid.messages(a, "topic") as peers:
+            for _ in range(3):
+                listener.events.clear()
+                peers.publish(b"held up")
+                await network.until(lambda: listener.events == [MISSED], timeout=30)
+        assert b.view.size == 5
+
+
+@virtual
+async def test_a_block_that_ended_outside_of_the_view_is_announced_when_its_member_returns(network):
+    a, b, _ = await network.start(3)
+    network.partition(a)
+    await network.until(lambda: b.view.size == 2)
+    async with Listener(b) as listener:
+        async with rapid.messages(a, "topic") as peers:
+            peers.publish(b"lost")
+        network.heal()
+        await network.until(lambda: listener.events == [MISSED])
+
+
+@virtual
+async def test_a_member_may_enter_again_and_again_without_a_false_alarm(network):
+    a, b, _ = await network.start(3)
+    async with Listener(b) as listener:
+        for payload in numbers(5):
+            async with rapid.messages(a, "topic") as peers:
+                peers.publish(payload)
+            await asyncio.sleep(20)
+        await a.leave()
+        await asyncio.sleep(60)
+        assert listener.events == numbers(5)
+
+
+@virtual
+async def test_a_failing_handler_is_counted_and_told_before_the_next_message(network):
     async with listening(await network.start(1)) as (a,):
         a.peers.publish(b"raise")
         a.peers.publish(bytearray(b"next"))
-        await network.until(lambda: a.events == [b"next"] and a.cluster.stats["messages_failed"] == 1)
+        await network.until(lambda: a.events == [MISSED, b"next"] and a.cluster.stats["messages_failed"] == 1)
 
 
 @virtual
@@ -189,7 +254,7 @@ async def test_misuse_is_refused(network):
 
 
 def test_a_damaged_batch_is_refused():
-    batch = Batch(1, 2, 3, 1.0, 1, [b"one", b"", b"three"])
+    batch = Batch(1, 2, 3, 4, 1, [b"one", b"", b"three"])
     data = batch.encode()
     assert Batch.decode(data) == batch
     for damaged in [*(data[:end] for end in range(len(data))), data + b"x"]:

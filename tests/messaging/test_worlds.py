@@ -6,6 +6,7 @@
 import asyncio
 from collections import defaultdict
 from contextlib import suppress
+from itertools import product
 from math import inf
 
 import pytest
@@ -16,6 +17,8 @@ from rapid.testing import VirtualNetwork, virtual
 
 FAULTY, CALM = 40.0, 60.0
 """Seconds with faults, and seconds for the consequences."""
+TOLD_WITHIN = 30.0
+"""Seconds after which a listener that runs has a message of a member of its view, or was told."""
 
 
 class Block:
@@ -25,10 +28,15 @@ class Block:
         self.world, self.cluster, self.number = world, cluster, len(world.blocks)
         self.entered = self.ended = inf
         self.published = []
-        """For each message its time, and the blocks whose members had the sender in their view."""
+        """The time of each message."""
         self.events = []
         self.delay = world.network.random.choice([0, 0, 0.3])
         world.blocks.append(self)
+
+    @property
+    def excused(self):
+        """Seconds for which this listener may have stood still, or worked off earlier messages."""
+        return self.world.stopped[self.cluster] + self.delay * len(self.events)
 
     async def handle(self, sender, payload):
         self.events.append((self.world.network.now, *map(int, payload.split()[:2])))
@@ -45,11 +53,9 @@ class Block:
             self.entered = network.now
             while network.now < until:
                 for _ in range(network.random.choice([1, 1, 1, 20]) if network.now < FAULTY else 0):
-                    me = rapid.Member(self.cluster.endpoint, self.cluster.node_id)
-                    known = [one for one in self.world.blocks if me in one.cluster.view]
                     padding = b" " * network.random.choice([1, 900])
                     peers.publish(b"%d %d" % (self.number, len(self.published)) + padding)
-                    self.published.append((network.now, known))
+                    self.published.append(network.now)
                 await asyncio.sleep(network.random.uniform(0.1, 2))
             self.ended = network.now
 
@@ -65,40 +71,60 @@ class Block:
             if sender in last:
                 assert number > last[sender], f"block {self.number} at {at}: repeated or out of order"
                 assert number == last[sender] + 1 or told[sender], f"block {self.number} at {at}: silent gap"
-            elif number and self.world.blocks[sender].published[number - 1][0] > self.entered:
+            elif number and self.world.blocks[sender].published[number - 1] > self.entered:
                 assert was_told, f"block {self.number} at {at}: silent gap at the beginning"
             last[sender], told[sender] = number, False
 
     def check_told(self):
-        """A listener that is still there has each message, or was told after it was published."""
+        """Each message that was published during this stay has arrived, or ``missed`` was called after it."""
+        world = self.world
         got = {event[1:] for event in self.events}
-        told = max((at for at, sender, _ in self.events if sender is None), default=-inf)
-        for sender in self.world.blocks:
-            for number, (at, known) in enumerate(sender.published):
-                if at > max(self.entered, told) and self in known:
-                    assert (sender.number, number) in got, (
-                        f"block {self.number}: silent gap at {number} of block {sender.number}, at {at}"
-                    )
+        told = [at for at, sender, _ in self.events if sender is None]
+        for sender in world.blocks:
+            seen = world.seen[self.cluster, sender.cluster]
+            for number, at in enumerate(sender.published):
+                if at <= self.entered or (sender.number, number) in got:
+                    continue
+                where = f"block {self.number}: silent gap at {number} of block {sender.number}, at {at}"
+                if (since := next((when for when in seen if when >= at), None)) is None:
+                    # the sender is gone for good, and so the listener had to be told when it was removed
+                    assert not seen or seen[-1] < self.entered or max(told, default=-inf) >= seen[-1], where
+                else:
+                    assert any(at <= when <= since + TOLD_WITHIN + self.excused for when in told), where
 
 
 class World:
     def __init__(self, network):
         self.network, self.blocks = network, []
+        self.seen = defaultdict(list)
+        """For a listener and a sender, the times at which the sender was in the listener's view."""
+        self.stopped = defaultdict(float)
+
+    async def watch_views(self):
+        while True:
+            clusters = dict.fromkeys(block.cluster for block in self.blocks)
+            for listener, sender in product(clusters, repeat=2):
+                if rapid.Member(sender.endpoint, sender.node_id) in listener.view:
+                    self.seen[listener, sender].append(self.network.now)
+            await asyncio.sleep(0.25)
 
     async def app(self, cluster):
         random = self.network.random
         with suppress(rapid.StateError):  # it has left
             while True:
-                until = self.network.now + random.expovariate(1 / 25)
+                until = self.network.now + random.expovariate(1 / random.choice([3, 25]))
                 await Block(self, cluster).run(until if until < FAULTY else inf)
                 await asyncio.sleep(random.uniform(0, 3))
 
     async def strike(self, victim, other):
         network, random = self.network, self.network.random
-        match random.choice(["crash", "leave", "partition", "cut", "suspend", "block"]):
+        match random.choice(["crash", "leave", "cut and leave", "partition", "cut", "suspend", "block"]):
             case "crash":
                 await network.crash(victim, silent=random.random() < 0.5)
-            case "leave":
+            case "leave" | "cut and leave" as fault:
+                if fault != "leave":
+                    network.cut(victim, other)
+                    await asyncio.sleep(random.uniform(0, 8))
                 with suppress(rapid.LeaveTimeout):
                     await victim.leave()
             case "partition":
@@ -106,8 +132,10 @@ class World:
             case "cut":
                 network.cut(victim, other)
             case "suspend":
+                self.stopped[victim] += 15
                 network.suspend(victim)
             case "block":
+                self.stopped[victim] += 12
                 network.block(victim, random.uniform(0, 12))
         await asyncio.sleep(random.uniform(0.5, 15))
         network.heal()
@@ -119,10 +147,12 @@ class World:
         network = self.network
         network.link(latency=(0.001, network.random.choice([0.002, 0.1])))
         await network.start(5, app=self.app)
+        watching = asyncio.create_task(self.watch_views())
         while network.now < FAULTY:
             await self.strike(*network.random.sample(network.members, 2))
             await asyncio.sleep(network.random.uniform(0, 8))
         await asyncio.sleep(CALM)
+        watching.cancel()
         staying = [one for one in self.blocks if one.ended == inf and one.cluster in network.members]
         assert any(number is not None for block in staying for _, _, number in block.events)
         for block in self.blocks:
@@ -139,10 +169,10 @@ async def test_listeners_get_messages_in_order_or_are_told(network):
 def repeat_batches(monkeypatch):
     accept = Inbox.accept
 
-    def accept_again(self, sender, batch, now):
-        if batch.session in self._streams and batch.payloads:
-            self._streams[batch.session].expected = batch.first
-        accept(self, sender, batch, now)
+    def accept_again(self, sender, batch):
+        if batch.origin in self._streams and batch.payloads:
+            self._streams[batch.origin].expected = batch.first
+        accept(self, sender, batch)
 
     monkeypatch.setattr(Inbox, "accept", accept_again)
 
@@ -156,7 +186,9 @@ def hide(words):
 
 
 @pytest.mark.verify
-@pytest.mark.parametrize("plant", [repeat_batches, hide("did not arrive"), hide("too slow")])
+@pytest.mark.parametrize(
+    "plant", [repeat_batches, hide("did not arrive"), hide("too slow"), hide("is silent"), hide("farewell")]
+)
 def test_a_planted_bug_is_found(plant, monkeypatch):
     plant(monkeypatch)
     with pytest.raises(AssertionError, match="silent gap|out of order"):  # noqa: PT012

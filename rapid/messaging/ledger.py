@@ -1,0 +1,107 @@
+"""Counts what a member has published under each name, for as long as that member runs.
+
+A block that has ended cannot reveal that its last messages were lost. So listeners ask the ledger, which runs
+on the library's thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from rapid.errors import CallError, StateError
+from rapid.messaging.backlog import Backlog
+from rapid.messaging.batch import FINAL, Batch
+from rapid.overlay.member import Endpoint
+from rapid.runtime.environment import environment
+
+if TYPE_CHECKING:
+    from rapid.runtime.member_run import MemberRun
+
+LEDGER_SERVICE = "published"
+"""Takes the service name of a block. Answers with an empty batch, or with nothing unless that has ended."""
+FAREWELL_TIMEOUT = 0.5
+"""Seconds that a leave waits for its listeners. One that answers later calls ``missed`` needlessly."""
+
+_creating = threading.Lock()
+
+
+@dataclass
+class Account:
+    """The messages of one name. Each block continues the numbers of the block before it."""
+
+    origin: int
+    backlog: Backlog
+    is_open: bool = True
+    listeners: dict[Endpoint, None] = field(default_factory=dict)
+    """The listeners that have heard of the last block's end, and so await the member's farewell."""
+
+    def encode(self, flags: int = 0) -> bytes:
+        return Batch(self.origin, 0, 0, self.backlog.end, flags).encode()
+
+
+class Ledger:
+    """The accounts of one member. Thread-safe."""
+
+    def __init__(self, member: MemberRun) -> None:
+        self._member = member
+        self._accounts: dict[str, Account] = {}
+        self._is_leaving = False
+        self._lock = threading.Lock()
+        self._tasks: list[asyncio.Task[None]] = []
+        member.call(lambda: member.calls.serve(LEDGER_SERVICE, self._answer))
+
+    @classmethod
+    def of(cls, member: MemberRun) -> Ledger:
+        """Return the ledger of a member, which is created at the first use."""
+        with _creating:
+            if not isinstance(member.farewell, Ledger):
+                member.farewell = cls(member)
+            return member.farewell
+
+    def open(self, service: str, queue_limit: int) -> Account:
+        """Return the account of a new block. Raises :class:`StateError` when it has one, or is final."""
+        with self._lock:
+            if self._is_leaving:
+                raise StateError("the member is leaving")
+            if (last := self._accounts.get(service)) is None:
+                account = Account(environment().random.getrandbits(64), Backlog(queue_limit))
+            elif last.is_open:
+                raise StateError("this member is already in a block of messages of this name; share that one")
+            else:
+                account = Account(last.origin, Backlog(queue_limit, last.backlog.end))
+            self._accounts[service] = account
+            return account
+
+    def __call__(self, leave: Callable[[], None]) -> None:
+        """Tell the listeners that the counts are final, and then leave."""
+        with self._lock:
+            self._is_leaving = True
+            ended = {service: account for service, account in self._accounts.items() if not account.is_open}
+
+        async def tell(listener: Endpoint, service: str, batch: bytes) -> None:
+            with suppress(CallError):
+                await self._member.calls.request(listener, service, batch, FAREWELL_TIMEOUT)
+
+        def tell_all() -> None:
+            self._tasks += [
+                asyncio.create_task(tell(listener, service, account.encode(FINAL)))
+                for service, account in ended.items()
+                for listener in account.listeners
+            ]
+            asyncio.gather(*self._tasks).add_done_callback(lambda _: leave())
+
+        self._member.call(tell_all)
+
+    async def _answer(self, listener: Endpoint, service: bytes) -> bytes:
+        account = self._accounts.get(service.decode(errors="replace"))
+        if account is None or account.is_open:
+            return b""
+        if listener not in account.listeners and (view := self._member.lease.view) is not None:
+            # without those that are gone, which a long-lived member would collect
+            account.listeners = {one: None for one in (*account.listeners, listener) if one in view}
+        return account.encode()
