@@ -75,3 +75,102 @@ def test_the_network_is_degraded_when_most_answer_late_repeatedly_and_until_the_
             links.heard(subject, now, resent=True)
         assert links.is_degraded(now) is degraded
     assert [links.is_degraded(now) for now in (MEMORY + 2.9, MEMORY + 3.0)] == [True, False]
+
+
+def test_a_member_without_subjects_sees_a_sound_network() -> None:
+    links = LinkQuality(1.0)
+    assert (links.is_noisy(0.0), links.is_degraded(0.0), links.is_worse(ONE, 0.0)) == (False, False, False)
+
+
+def test_the_window_and_the_memory_are_counted_in_probe_intervals() -> None:
+    links = LinkQuality(2.0)
+    links.watch((), [ONE, *OTHERS])
+    miss(links, OTHERS, 10, answer_at=0.0)
+    miss(links, [ONE], 1)
+    assert [links.is_worse(ONE, now) for now in (2 * WINDOW - 0.1, 2 * WINDOW)] == [False, True]
+    assert [links.is_noisy(now) for now in (2 * MEMORY - 0.1, 2 * MEMORY)] == [True, False]
+
+
+def test_misses_leave_the_window() -> None:
+    links = watched()
+    miss(links, [ONE], WINDOW + 1)
+    assert [links.is_worse(ONE, 1.0, least) for least in (WINDOW, WINDOW + 1)] == [True, False]
+
+
+@pytest.mark.parametrize("answers", ["in time", "late"])
+def test_any_answer_ends_a_silence(answers) -> None:
+    links = watched()
+    miss(links, OTHERS, 10, answer_at=1.0)
+    miss(links, [ONE], 1, answer_at=1.0 if answers == "late" else None)
+    if answers == "in time":
+        links.record(ONE, 1.0, answered=True)
+    assert not links.is_worse(ONE, WINDOW + 1.0)
+    links.record(ONE, 5.0, answered=False)
+    links.record(ONE, 6.0, answered=False)
+    assert [links.is_worse(ONE, now) for now in (WINDOW + 4.9, WINDOW + 5.0)] == [False, True]
+
+
+def test_on_a_sound_network_the_failure_detector_decides_until_the_subject_has_recovered() -> None:
+    """A detector of the application may condemn a subject that has missed nothing."""
+    links = watched()
+    for _ in range(2):
+        for _ in range(RECOVERED_AFTER):
+            assert links.is_worse(ONE, 1.0)
+            links.record(ONE, 1.0, answered=True)
+        assert not links.is_worse(ONE, 1.0)
+        links.distrust(ONE)
+
+
+def test_a_subject_without_misses_is_no_worse_than_a_noisy_network() -> None:
+    links = watched()
+    miss(links, OTHERS, 1, answer_at=1.0)
+    assert not links.is_worse(ONE, 2.0)
+    links.distrust(ONE)
+    assert not links.is_worse(ONE, 2.0)
+
+
+@pytest.mark.parametrize(("late", "worse"), [(3, True), (4, True), (5, False)])
+def test_silent_subjects_are_noise_only_when_most_others_answer_late(late, worse) -> None:
+    links = watched()
+    for subject in (ONE, *OTHERS[:late]):
+        links.heard(subject, 1.0, resent=True)
+    miss(links, OTHERS, 2)
+    miss(links, [ONE], 7)
+    assert links.is_worse(ONE, 2.0) is worse
+
+
+def test_the_misses_before_a_silence_remain_noise() -> None:
+    links = watched()
+    for subject in OTHERS:
+        for answered in (False, True, False):
+            links.record(subject, 0.0, answered=answered)
+    miss(links, [ONE], 3)
+    assert not links.is_worse(ONE, 1.0)
+    miss(links, [ONE], 1)
+    assert links.is_worse(ONE, 1.0)
+
+
+@pytest.mark.parametrize(("others", "needed"), [(1, 8), (2, 4), (3, 1)])
+def test_the_worst_other_subject_is_left_out_only_if_two_remain(others, needed) -> None:
+    links = LinkQuality(1.0)
+    links.watch((), [ONE, *OTHERS[:others]])
+    miss(links, OTHERS[:1], 2, answer_at=1.0)
+    assert links.is_noisy(2.0), "among few subjects one is a quarter"
+    miss(links, [ONE], needed - 1)
+    assert not links.is_worse(ONE, 2.0, least=1)
+    miss(links, [ONE], 1)
+    assert links.is_worse(ONE, 2.0, least=1)
+
+
+@pytest.mark.parametrize(
+    ("late", "times", "now"),
+    [(4, (1.0, 3.0), 3.0), (8, (1.0, 2.0), 2.0), (8, (1.0, 3.0), 1.0 + MEMORY)],
+    ids=["half of the subjects", "one stall", "long ago"],
+)
+def test_what_is_no_degraded_network(late, times, now) -> None:
+    links = LinkQuality(1.0)
+    links.watch((), OTHERS)
+    for at in times:
+        for subject in OTHERS[:late]:
+            links.heard(subject, at, resent=True)
+    assert not links.is_degraded(now)

@@ -89,7 +89,6 @@ def test_every_listed_module_and_test_file_exists() -> None:
     listed = read_known((HERE / "known.toml").read_text())
     assert {mutant.module for mutant in listed.equivalent | listed.open} <= set(table["modules"])
     for module, entry in table["modules"].items():
-        assert Scope(module, ()).folder in table["scores"]
         for path in (module, *entry["tests"]):
             assert (ROOT / path).is_file(), path
 

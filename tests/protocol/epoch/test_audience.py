@@ -18,9 +18,11 @@ from rapid.protocol.epoch.audience import (
     announced,
     asked,
     gossip_neighbours,
+    longest_pause,
     notified,
     rotated,
 )
+from rapid.settings import Settings
 from tests.protocol.harness import at
 
 MESH = 21
@@ -169,3 +171,11 @@ def test_a_member_that_no_voter_answers_asks_its_observers_too() -> None:
 
 def test_the_only_member_asks_nobody() -> None:
     assert list(asked(members(1), at(0))) == []
+
+
+@pytest.mark.parametrize(
+    ("size", "voters", "seconds"), [(3, 3, 4.0), (30, 3, 20.0), (100, 1, 120.0), (40, 1, 80.0)]
+)
+def test_the_longest_pause_gives_each_voter_one_message_per_interval(size, voters, seconds) -> None:
+    settings = Settings.lan(probe_interval=2.0, quorum_timeout=12.0)
+    assert longest_pause(members(size, voters), settings) == seconds

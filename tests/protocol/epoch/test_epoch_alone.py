@@ -35,14 +35,19 @@ FEW = (1 << LAN.l) - 1
 OTHER = NodeId(b"other process   ")
 
 
+def node_id(number: int, level: int) -> NodeId:
+    """Return an id of this protocol level. The ids are in the order of the numbers."""
+    drawn = NodeId.draw(Random(0), level)
+    return NodeId(number.to_bytes(16, "big") if level == 1 else number.to_bytes(4, "big") + drawn[4:])
+
+
 class Alone:
     """Member 0 of a cluster in which the first ``voters`` vote."""
 
-    def __init__(self, size: int = 10, voters: int | None = None, me: int = 0) -> None:
+    def __init__(self, size: int = 10, voters: int | None = None, me: int = 0, level: int = 1) -> None:
         voting = size if voters is None else voters
         members = [
-            Member(at(number), NodeId(number.to_bytes(16, "big")), votes=number < voting)
-            for number in range(size)
+            Member(at(number), node_id(number, level), votes=number < voting) for number in range(size)
         ]
         self.view = Configuration.of(ClusterId(b"c" * 16), 7, members, LAN.k)
         self.context = new_context(at(me), LAN, Random(1), {})
@@ -52,6 +57,14 @@ class Alone:
         self.epoch = Epoch(self.context, self.view, 0.0, self._on_alert)
         self.sent: list[tuple[float, Send]] = []
         self.joiners: list[Member] = []
+
+    def enter_next_epoch(self, now: float) -> None:
+        """Follow a view that changes no member, and forget what was sent and reported so far."""
+        previous, self.view = self.epoch, self.view.apply(Cut.of(updated=[self.member(0)]))
+        self.context.configuration = self.view
+        self.alerted, self.sent = [], []
+        self.epoch = Epoch(self.context, self.view, now, self._on_alert)
+        self.epoch.inherit(previous, now)
 
     def _on_alert(self, configuration: Configuration, alert: Alert) -> None:
         assert configuration is self.view

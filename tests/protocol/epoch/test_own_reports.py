@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from rapid.detection.alert import Alert, AlertReason, Status
+import pytest
+
+from rapid.detection.alert import REVISION_LIMIT, Alert, AlertReason, Status
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.epoch.own_reports import OwnReports
 
@@ -86,3 +88,40 @@ def test_rings_reported_down_include_leavers_and_not_joiners() -> None:
     own.make(OTHER, Status.LEAVING, 0b1, AlertReason.UNSTATED, 0.0)
     assert own.rings_down == 1
     assert own.standing(OTHER.endpoint) is None, "who leaves has said so itself"
+
+
+def test_the_next_epoch_repeats_reports_and_objections_with_their_age() -> None:
+    before, own = OwnReports(ME), OwnReports(ME)
+    third = Member(Endpoint("10.0.0.4", 7000), NodeId(b"t" * 16))
+    down(before, 0b10, 5.0)
+    before.withdraw(JOINER, objected=0b100)
+    before.adopt(Alert(ME, third, Status.DOWN, 0b1000), 0b1000)
+    reports = own.inherit(before)
+    assert [(one.subject, one.rings, one.objected, one.reason) for one in reports] == [
+        (OTHER, 0b10, 0, AlertReason.SILENT),
+        (JOINER, 0, 0b100, AlertReason.UNSTATED),
+        (third, 0b1000, 0, AlertReason.UNSTATED),
+    ]
+    down(own, 0b10, 9.0)
+    own.backdate(reports[0])
+    assert own.standing(OTHER.endpoint).at == 5.0
+    assert own.withdraw(OTHER).rings == 0b10
+
+
+def test_a_join_that_lost_to_a_routine_view_is_repeated_and_an_update_is_not() -> None:
+    before, own = OwnReports(ME), OwnReports(ME)
+    up, update = (
+        before.make(JOINER, one, 1, AlertReason.UNSTATED, 0.0) for one in (Status.UP, Status.UPDATED)
+    )
+    assert not own.is_repeated(up)
+    own.inherit(before)
+    assert [own.is_repeated(one) for one in (up, update, up._replace(subject=OTHER))] == [True, False, False]
+
+
+@pytest.mark.parametrize(
+    ("revision", "adopted"), [(REVISION_LIMIT // 2 - 2, True), (REVISION_LIMIT // 2, False)]
+)
+def test_a_forged_revision_cannot_use_up_the_revisions(revision: int, adopted: bool) -> None:
+    own = OwnReports(ME)
+    own.adopt(Alert(ME, OTHER, Status.DOWN, 1, revision=revision), 1)
+    assert own.withdraw(OTHER).revision == (revision + 1 if adopted else 1)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from math import inf
 from random import Random
 
@@ -9,6 +10,7 @@ import pytest
 
 from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
+from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.epoch.quorum_check import QuorumCheck
 from rapid.settings import Settings
@@ -23,8 +25,10 @@ OTHER = NodeId(b"other process   ")
 class Checked:
     """Member 0 of several voters, of which the next ``alive`` answer whatever it sends them."""
 
-    def __init__(self, size: int = 10, alive: int = 0) -> None:
+    def __init__(self, size: int = 10, alive: int = 0, *, votes: bool = True) -> None:
         self.view = configuration(size)
+        if not votes:
+            self.view = self.view.apply(Cut.of(updated=[replace(self.view.member(at(0)), votes=False)]))
         self.others = [at(number) for number in range(1, size)]
         self.alive = set(self.others[:alive])
         context = new_context(at(0), LAN, Random(1), {})
@@ -309,3 +313,76 @@ def test_answers_that_tell_nothing_new_are_ignored(case: str) -> None:
     else:
         checked.check.replaced(at(1), member.node_id if case == "the voter itself" else OTHER, 0, 0.0)
     assert checked.check.due == due
+
+
+def test_the_proven_end_of_half_of_the_voters_ends_the_cluster() -> None:
+    checked = Checked(4)
+    check = checked.check
+    for number, has_ended in ((1, False), (2, True)):
+        check.ended({checked.view.member(at(number)).node_id})
+        assert (check.cluster_ended, check.lost) == (has_ended, has_ended)
+    check.doubt(1.0)
+    check.confirm(2.0)
+    assert check.lost, "a lease that was on its way"
+
+
+def test_the_end_of_one_voter_does_not_restore_the_quorum() -> None:
+    check = Checked().check
+    check.await_majority(0.0)
+    check.ended({OTHER})
+    check.confirm(1.0)
+    assert check.lost
+
+
+def test_a_voter_that_was_asked_is_silent_until_it_answers() -> None:
+    checked = Checked()
+    checked.check.doubt(0.0)
+    checked.run(2 * LAN.probe_interval)
+    assert checked.check.silent == {voter: when for when, voter in checked.exchanged} != {}
+    for _, voter in checked.exchanged:
+        checked.check.told(voter, 3.0, lost=False)
+    assert not checked.check.silent
+
+
+def test_a_non_voter_stops_asking_a_timeout_after_its_last_doubt() -> None:
+    checked = Checked(alive=9, votes=False)
+    checked.check.doubt(0.0)
+    checked.run(TIMEOUT - 0.1)
+    checked.check.doubt(TIMEOUT)
+    checked.run(3 * TIMEOUT - 0.1)
+    assert checked.check.due < inf
+    checked.run(3 * TIMEOUT)
+    assert (checked.check.due, checked.check.lost) == (inf, False)
+
+
+def test_a_lease_restores_the_quorum_of_a_non_voter_and_starts_no_check() -> None:
+    checked = Checked(votes=False)
+    checked.check.confirm(0.0)
+    assert checked.check.due == inf
+    checked.check.doubt(0.0)
+    checked.run(TIMEOUT)
+    assert checked.check.lost
+    checked.check.confirm(TIMEOUT + 0.1)
+    assert (checked.check.due, checked.check.lost) == (inf, False)
+
+
+def test_a_non_voter_ends_its_backoff_when_a_peer_has_regained_the_quorum() -> None:
+    checked = Checked(votes=False)
+    checked.check.told(at(1), 0.0, lost=True)
+    checked.run(4 * TIMEOUT)
+    while checked.check.due < checked.exchanged[-1][0] + 2 * LAN.probe_interval:
+        checked.run(checked.check.due)
+    now, due = checked.exchanged[-1][0], checked.check.due
+    assert checked.check.lost
+    checked.check.told(at(2), now, lost=False)
+    assert checked.check.due == due, "that one has never doubted"
+    checked.check.told(at(1), now, lost=False)
+    assert checked.check.due == now + LAN.probe_interval
+
+
+def test_a_voter_without_a_quorum_asks_less_often() -> None:
+    checked = Checked()
+    checked.check.doubt(0.0)
+    checked.run(4 * TIMEOUT)
+    (before, _), (last, _) = checked.exchanged[-2:]
+    assert last - before > 2 * LAN.probe_interval

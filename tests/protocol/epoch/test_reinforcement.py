@@ -10,8 +10,9 @@ import pytest
 from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import ring_bits
-from rapid.overlay.member import Member
-from rapid.protocol.epoch.reinforcement import Reinforcement
+from rapid.overlay.cut import Cut
+from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.epoch.reinforcement import UNOPPOSED, UNOPPOSED_IN_NOISE, Reinforcement
 from rapid.settings import Settings
 from tests.protocol.builders import configuration
 from tests.protocol.fakes import named
@@ -25,16 +26,16 @@ ALL = (1 << LAN.k) - 1
 class Watched:
     """Ten members, and what one of them does about those that are unstable."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_noisy=None) -> None:
         self.view = configuration(10)
         self.detector = CutDetector(self.view, LAN.h, LAN.l)
         self.stats = Counter[str]()
-        self.reinforcement = Reinforcement(self.detector, TIMEOUT, self.stats)
+        self.reinforcement = Reinforcement(self.detector, TIMEOUT, self.stats, is_noisy)
 
     def report(self, subject: int, rings: int, status: Status = Status.DOWN) -> None:
-        member = self.view.member(at(subject)) if status is Status.DOWN else named(subject)
+        member = self.view.member(at(subject)) if status is not Status.UP else named(subject)
         assert member is not None
-        self.detector.add(Alert(None, member, status, rings))
+        self.detector.add(Alert(None, member, status, rings, revision=int(status is Status.WITHDRAWN)))
 
     def reports_of(self, subject: int) -> int:
         """The rings on which one observer alone reports this member, on three or more."""
@@ -110,3 +111,85 @@ def test_all_that_are_due_are_returned_at_once(number: int) -> None:
         watched.report(subject, ALL >> 4, Status.UP)
     watched.reinforcement.watch(0.0)
     assert len(watched.wake(TIMEOUT)) == number
+
+
+def unstable_member(noisy: bool = False, status: Status = Status.DOWN) -> Watched:
+    """Member 1 is reported on half of its rings from 0 s on."""
+
+    def is_noisy(now: float, besides: Endpoint) -> bool:
+        return noisy and now > 0 and besides == at(1)
+
+    watched = Watched(is_noisy)
+    watched.report(1, ALL >> 5, status)
+    watched.reinforcement.watch(0.0)
+    return watched
+
+
+def reviews_until_stable(watched: Watched) -> int | None:
+    for review in range(1, 20):
+        watched.wake(watched.reinforcement.due)
+        if watched.detector.is_stable(watched.view.member(at(1))):
+            return review
+    return None
+
+
+@pytest.mark.parametrize(
+    ("noisy", "status", "reviews"),
+    [
+        (False, Status.DOWN, UNOPPOSED),
+        (True, Status.DOWN, UNOPPOSED_IN_NOISE),
+        (True, Status.LEAVING, UNOPPOSED),
+    ],
+)
+def test_an_unopposed_member_is_removed_and_noise_only_delays_that(noisy, status, reviews) -> None:
+    assert reviews_until_stable(unstable_member(noisy, status)) == reviews
+
+
+def test_a_member_that_other_observers_reach_stays_and_blocks_no_proposal() -> None:
+    watched = unstable_member()
+    watched.report(1, ALL & ~(ALL >> 5), Status.WITHDRAWN)
+    watched.report(2, ALL, Status.UP)
+    watched.wake(TIMEOUT)
+    assert watched.detector.propose() is None
+    watched.wake(2 * TIMEOUT)
+    assert watched.detector.propose() == Cut.of((), [named(2)])
+    assert reviews_until_stable(watched) is None
+    assert watched.stats == {"unstable_subjects_dismissed": 1}
+
+
+def test_a_dismissed_member_that_recovers_is_judged_anew_when_it_fails_again() -> None:
+    watched = unstable_member(noisy=True)
+    watched.wake(TIMEOUT)
+    watched.wake(2 * TIMEOUT)
+    assert not watched.detector.unstable
+    watched.report(1, ALL >> 5, Status.WITHDRAWN)
+    watched.wake(3 * TIMEOUT)
+    watched.detector.add(Alert(None, watched.view.member(at(1)), Status.DOWN, ALL >> 5, revision=2))
+    assert watched.detector.unstable
+
+
+def test_the_timeout_continues_in_the_next_epoch_and_waits_for_the_repeated_reports() -> None:
+    before, watched = unstable_member(), Watched()
+    member = watched.view.member(at(1))
+    assert not watched.reinforcement.watches((at(1), member.node_id))
+    watched.reinforcement.inherit(before.reinforcement, TIMEOUT + 0.1)
+    assert watched.reinforcement.watches((at(1), member.node_id))
+    watched.report(1, ALL >> 5)
+    watched.reinforcement.watch(TIMEOUT - 0.1)
+    assert watched.reinforcement.due == TIMEOUT + 0.1
+    assert watched.wake(TIMEOUT + 0.1) == [member]
+
+
+@pytest.mark.parametrize("inherited", [False, True])
+def test_a_member_that_becomes_unstable_again_gets_a_new_timeout_behind_the_others(inherited) -> None:
+    watched = unstable_member()
+    if inherited:
+        before, watched = watched, Watched()
+        watched.reinforcement.inherit(before.reinforcement, 0.0)
+        watched.report(1, ALL >> 5)
+    watched.report(2, ALL >> 5, Status.UP)
+    watched.reinforcement.watch(1.0)
+    watched.report(1, ALL >> 5, Status.WITHDRAWN)
+    watched.detector.add(Alert(None, watched.view.member(at(1)), Status.DOWN, ALL >> 5, revision=2))
+    watched.reinforcement.watch(2.0)
+    assert watched.reinforcement.due == 1.0 + TIMEOUT

@@ -98,3 +98,37 @@ def test_after_a_proposal_it_reports_nothing_and_the_same_reports_do_not_begin_i
     voter.survey.begin([FAILED], voter.now)
     assert voter.survey.due == inf
     assert not voter.survey.heard(FAILED, voter.now)
+
+
+def test_the_next_epoch_keeps_the_silent_members_and_begins_their_revisions_anew() -> None:
+    voter = Voter()
+    voter.rounds(ROUNDS + 1)
+    voter.survey.revisions = {FAILED: 2, at(29): 1}
+    voter.survey.carry_over(FEW)
+    assert voter.survey.revisions == {FAILED: 0}
+    assert voter.rounds(ROUNDS)[-1] == (SUSPECTS, set())
+
+
+def test_the_probes_of_a_silent_member_back_off() -> None:
+    voter = Voter()
+    voter.rounds(2 * ROUNDS)
+    for intervals in (1, 2, 4):
+        voter.rounds(1)
+        assert voter.survey.due == pytest.approx(voter.now + intervals * LAN.probe_interval)
+
+
+def test_in_a_noisy_network_each_probe_gets_two_intervals() -> None:
+    survey = Survey(FEW, at(0), replace(LAN, probe_interval=1.5))
+    survey.begin([FAILED], 0.0)
+    survey.wake(Voter().detector, 2.0, noisy=True)
+    assert survey.due == 5.0
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_missed_probes_count_on_when_the_survey_is_extended_and_not_in_the_next(has_ended: bool) -> None:
+    voter = Voter()
+    voter.rounds(ROUNDS)
+    if has_ended:
+        voter.survey.end()
+    voter.survey.begin([FAILED, at(29)], voter.now)
+    assert voter.rounds(1) == [(SUSPECTS, set()) if has_ended else (set(), SUSPECTS)]

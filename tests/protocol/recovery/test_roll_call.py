@@ -56,3 +56,9 @@ def test_only_another_process_at_a_voters_address_replaces_it():
     for number, node_id in ((0, named(0).node_id), (0, None), (1, OTHER), (9, OTHER)):
         roll.record_outsider(named(number).endpoint, node_id)
     assert not roll.replaced
+
+
+def test_only_voters_whose_end_is_proven_count_as_replaced():
+    roll = roll_of(3)
+    roll.record_ended({named(1).node_id, named(3).node_id, OTHER})
+    assert roll.replaced == {named(1).endpoint}

@@ -1,0 +1,85 @@
+"""Cuts that release seats, so that a departing voter does not leave the quorum to dead ones."""
+
+from dataclasses import replace
+
+import pytest
+
+from rapid.detection.alert import Alert, Status
+from rapid.detection.cut_detector import CutDetector
+from rapid.overlay.agreed_values import Value
+from rapid.overlay.amendments import has_departing_voter, with_quorum
+from rapid.overlay.cut import Cut, Removal
+from tests.protocol.test_seats import cluster, voter, without
+
+A, B, C, D = map(voter, range(4))
+WORKER = voter(5, votes=False)
+OLD = voter(6, level=3, votes=False)
+
+
+def leaves(*members):
+    return without(*members, left=True)
+
+
+@pytest.mark.parametrize(
+    ("cut", "departs"),
+    [
+        (leaves(A), True),
+        (Cut.of(updated=[replace(A, votes=False)]), True),
+        (without(A), False),
+        (leaves(WORKER), False),
+        (leaves(C), False),
+        (Cut.of(updated=[replace(A, metadata={"a": "b"}), replace(WORKER, metadata={"a": "b"})]), False),
+    ],
+)
+def test_a_voter_departs_by_leaving_or_by_giving_up_its_vote(cut, departs):
+    assert has_departing_voter(cluster(A, B, WORKER, seats=[C]), cut) is departs
+
+
+@pytest.mark.parametrize(
+    ("before", "cut", "amended"),
+    [
+        (cluster(A, B, seats=[C]), leaves(A), leaves(A, C)),
+        (cluster(A, WORKER, seats=[B, C]), leaves(A), leaves(A, B, C)),
+        (cluster(A, B, seats=[C]), without(A, left=True, joined=[D]), None),
+        (cluster(A, B, C), leaves(A), None),
+        (cluster(A, B, seats=[C]), without(A), None),
+        (cluster(A, B, seats=[C]), leaves(A, B), None),
+        (cluster(A, B, OLD, seats=[C]), leaves(A), None),
+        (cluster(A, B, C), Cut.of((*leaves(A).removed, *without(B).removed)), without(B)),
+    ],
+    ids=["one seat", "two seats", "a successor", "no seat", "a failure", "all leave", "0.2.0", "a new seat"],
+)
+def test_a_departure_releases_seats_until_the_live_voters_are_a_majority(before, cut, amended):
+    assert with_quorum(before, cut) == (amended or cut)
+
+
+def test_the_release_keeps_the_other_changes_of_the_cut():
+    rest = [WORKER], [replace(A, votes=False)], [Value("a", 1, b"1")]
+    amended = with_quorum(cluster(A, B, seats=[C]), Cut.of((), *rest))
+    assert amended == Cut.of(leaves(C).removed, *rest)
+
+
+def test_a_released_seat_is_no_voter_and_no_member_is_lost():
+    after = cluster(A, B, WORKER, seats=[C]).apply(leaves(C))
+    assert (after.size, after.voter_count, after.seats) == (3, 2, ())
+
+
+@pytest.mark.parametrize(
+    ("others", "cut", "alert", "applies"),
+    [
+        ((), leaves(C), (C, Status.LEAVING), True),
+        ((), without(C), (C, Status.DOWN), False),
+        ((OLD,), leaves(C), (C, Status.LEAVING), False),
+        (
+            (),
+            Cut.of([Removal(C.endpoint, D.node_id, True)]),
+            (replace(C, node_id=D.node_id), Status.LEAVING),
+            False,
+        ),
+    ],
+    ids=["a release", "a second failure", "0.2.0", "another process"],
+)
+def test_only_a_release_removes_a_seat_and_only_when_all_members_know_releases(others, cut, alert, applies):
+    view = cluster(A, B, *others, seats=[C])
+    assert (view.problem(cut) is None) is applies
+    assert (CutDetector(view, 9, 3).problem(Alert(A.endpoint, *alert, 1)) is None) is applies

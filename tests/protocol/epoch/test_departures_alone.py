@@ -1,0 +1,83 @@
+"""A voter proposes the departure of other voters only when a majority of the staying ones lives."""
+
+from dataclasses import replace
+from math import inf
+
+import pytest
+
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.cut import Cut, Removal
+from rapid.protocol.epoch.departures import FEW_STAYING, Departures
+from rapid.settings import Settings
+from tests.protocol.fakes import named
+from tests.protocol.situations import HERE
+
+LAN = Settings.lan()
+WORKER = 20
+LEAVES = Removal(named(1).endpoint, named(1).node_id, left=True)
+LEAVE = Cut.of([LEAVES])
+
+
+def voter_of(voters):
+    """Return the first of these voters, after a request to leave. One more member does not vote."""
+    members = [*map(named, range(voters)), replace(named(WORKER), votes=False)]
+    departures = Departures(Configuration.of(HERE, 7, members, LAN.k), named(0).endpoint, LAN)
+    departures.requested()
+    return departures
+
+
+@pytest.mark.parametrize("cut", [LEAVE, Cut.of(updated=[replace(named(1), votes=False)])])
+@pytest.mark.parametrize(("voters", "needed"), [(2, 0), (3, 1), (4, 1), (5, 2), (FEW_STAYING + 1, 3)])
+def test_a_departure_waits_for_a_majority_of_the_staying_voters(cut, voters, needed):
+    departures = voter_of(voters)
+    for number in range(2, 2 + needed):
+        assert not departures.permit(cut, 1.0)
+        assert not departures.heard(named(1).endpoint), "the departing voter proves nothing"
+        assert departures.heard(named(number).endpoint)
+        departures.requested()
+    assert departures.permit(cut, 1.0)
+    assert departures.due == inf
+
+
+@pytest.mark.parametrize(
+    ("voters", "cut"),
+    [
+        (FEW_STAYING + 2, LEAVE),
+        (3, Cut.of([replace(LEAVES, left=False)])),
+        (3, Cut.of([Removal(named(WORKER).endpoint, named(WORKER).node_id, left=True)])),
+        (3, Cut.of([LEAVES], [named(30)])),
+        (3, Cut.of([LEAVES], updated=[named(WORKER)])),
+    ],
+    ids=["many stay", "a failure", "a non-voter leaves", "a voter joins", "a member is promoted"],
+)
+def test_what_does_not_wait(voters, cut):
+    assert voter_of(voters).permit(cut, 1.0)
+
+
+@pytest.mark.parametrize(
+    "more", [{"joined": [replace(named(30), votes=False)]}, {"updated": [named(2, role="cache")]}]
+)
+def test_only_a_new_voter_stands_in_for_a_silent_one(more):
+    assert not voter_of(3).permit(Cut.of([LEAVES], **more), 1.0)
+
+
+def test_a_message_from_before_the_request_proves_nothing():
+    departures = Departures(Configuration.of(HERE, 7, map(named, range(3)), LAN.k), named(0).endpoint, LAN)
+    departures.heard(named(2).endpoint)
+    assert not departures.permit(LEAVE, 1.0)
+    assert departures.wake(departures.due) == [named(2).endpoint]
+
+
+def test_silent_voters_are_probed_with_a_backoff_until_the_wait_ends():
+    departures = voter_of(3)
+    departures.permit(LEAVE, 1.0)
+    departures.permit(LEAVE, 1.01)
+    assert departures.due == 1.0 + LAN.gossip_interval
+    assert not departures.wake(1.01)
+    for doublings in range(8):
+        now = departures.due
+        assert departures.wake(now) == [named(2).endpoint]
+        pause = min(LAN.probe_timeout / 2 * 2**doublings, LAN.quorum_timeout)
+        assert departures.due == pytest.approx(now + pause)
+    assert departures.permit(None, now)
+    assert departures.due == inf
