@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from functools import partial
-from typing import Any, Self, cast
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+)
+from typing import Self, cast
 
 from rapid.cluster import Cluster
 from rapid.durations import Duration
 from rapid.errors import SettingsError
-from rapid.locking.request import CONFIRMATION_TIMEOUT, Entrance, HeldLock, Request
+from rapid.locking.blocking import hold_on_thread
+from rapid.locking.held import HeldLock
+from rapid.locking.service import Service
 from rapid.runtime.clock import clock
 from rapid.transport.mailbox import Mailbox
+from rapid.work.guard import Guarded, Result, Task, WorkLease
 from rapid.work.wakeup import Wakeup
 
 
@@ -42,21 +50,23 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         if not isinstance(cluster, Cluster):
             advice = "for threads use rapid.blocking.locks"
             raise SettingsError("cluster", f"expected a rapid.Cluster, not {cluster!r}; {advice}")
-        self._entrance = Entrance(cluster, name)
+        self._service = Service(cluster, name)
         self._mailbox: Mailbox | None = None
 
     async def __aenter__(self) -> Self:
-        service = self._entrance.enter()
+        started = self._service.enter()
         try:
-            await asyncio.wrap_future(service.started)
+            await asyncio.wrap_future(started)
         except BaseException:
-            service.retire()
+            self._service.retire()
             raise
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> None:
-        if (ended := self._entrance.exit()) is not None and kind is not GeneratorExit:
-            await asyncio.wrap_future(ended)
+        if self._service.cluster._is_mine:  # a forked child has nothing to end
+            ended = self._service.retire()
+            if kind is not GeneratorExit:
+                await asyncio.wrap_future(ended)
 
     def hold(
         self, name: str, *, timeout: Duration | None = None, limit: int = 1
@@ -65,91 +75,123 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
 
         Args:
             name: Any text of at most 255 bytes.
-            timeout: Seconds to wait; None for ever. With 0, it waits for the answer and not for a holder.
+            timeout: Seconds to wait; None for ever. With 0 or less, it waits for the answer alone.
             limit: The most holders that this one tolerates, itself included.
 
         Raises:
             WaitTimeout: The lock was not granted in time. The request is withdrawn.
-            LeaseLost: The body was cancelled because the lease, the block or the member was about to end.
+            LeaseLost: The lease, the block or the member was about to end. The body was cancelled.
             Overloaded: Too many locks are held or awaited.
+            SettingsError: The name is too long, or another argument is not valid.
             StateError: The block is not entered, or has ended meanwhile.
         """
-        return cast(
-            "AbstractAsyncContextManager[HeldLock]", self._hold(self._entrance.request(name, timeout, limit))
-        )
+        return cast("AbstractAsyncContextManager[HeldLock]", self._hold(name, timeout, limit, _Guard()))
 
     def try_hold(self, name: str, *, limit: int = 1) -> AbstractAsyncContextManager[HeldLock | None]:
         """Hold a lock if it is free, and give None otherwise. The rest is as for :meth:`hold`."""
-        return self._hold(self._entrance.request(name, 0, limit, optional=True))
+        return self._hold(name, 0, limit, _Guard(), optional=True)
+
+    def hold_blocking(
+        self, name: str, *, timeout: Duration | None = None, limit: int = 1
+    ) -> AbstractContextManager[HeldLock]:
+        """Hold a lock of this block on a thread without an event loop; as :class:`rapid.blocking.locks`."""
+        return cast("AbstractContextManager[HeldLock]", hold_on_thread(self._service, name, timeout, limit))
+
+    async def run(
+        self,
+        name: str,
+        function: Callable[[HeldLock], Awaitable[Result]],
+        *,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - it limits only the wait
+        limit: int = 1,
+    ) -> Result:
+        """Return ``await function(held)`` under a lock, as in :meth:`hold`, and check the lease at each step.
+
+        The body of an ``async with`` is cancelled by a timer, which is late after the host has slept.
+        """
+
+        async def call() -> Result:
+            return await function(guard.held)
+
+        async with self._hold(name, timeout, limit, guard := _Guard()):
+            return await Guarded(call(), guard)
 
     @asynccontextmanager
-    async def _hold(self, request: Request) -> AsyncIterator[HeldLock | None]:
-        loop, changed, claim, guard = asyncio.get_running_loop(), Wakeup(), request.claim, _Guard()
-        if self._mailbox is None or self._mailbox.loop is not loop:
-            self._mailbox = Mailbox(loop)
+    async def _hold(
+        self,
+        name: str,
+        timeout: Duration | None,  # noqa: ASYNC109 - as above
+        limit: int,
+        guard: _Guard,
+        *,
+        optional: bool = False,
+    ) -> AsyncIterator[HeldLock | None]:
+        loop, changed = asyncio.get_running_loop(), Wakeup()
+        if (mailbox := self._mailbox) is None or mailbox.loop is not loop:
+            mailbox = self._mailbox = Mailbox(loop)
 
         def notice() -> None:
             changed.fire()
-            guard.check()
+            guard.watch()
 
+        claim = self._service.claim(name, timeout, limit, lambda: mailbox.post(notice))
+        claims = self._service.claims
         try:
-            request.send(partial(self._mailbox.post, notice))
-            await changed.until(lambda: claim.verdict, clock() + request.patience)
-            if (held := request.take()) is None:
-                request.release()
-                yield None
-                return
-            guard.start(lambda: claim.must_stop or not held.valid)
-            try:
+            claims.add(claim)
+            await changed.until(lambda: claim.verdict, clock() + claim.patience)
+            with claims.use(claim, optional=optional) as held, guard.cancelling(held):
                 yield held
-            except asyncio.CancelledError as error:
-                if guard.stop():
-                    raise request.explain_loss() from error
-                raise
-            finally:
-                guard.stop()
-            request.check_kept()
         finally:
-            request.release()
-        await changed.until(lambda: claim.is_confirmed, clock() + CONFIRMATION_TIMEOUT)
+            claims.release(claim)
+            await changed.until(lambda: claim.is_confirmed, clock() + claim.time_to_confirm(sys.exception()))
 
 
-class _Guard:
-    """Cancels the present task before its first step without the lock.
+class _Guard(WorkLease):
+    """Cancels the task of a body whose lock is lost."""
 
-    A timer would come too late after a host has slept, or for a step that is already due. The task is the
-    application's, so its coroutine cannot be wrapped; a callback is kept ahead of each step instead.
-    """
+    held: HeldLock
+    _timer: asyncio.TimerHandle
 
-    _task: asyncio.Task[Any] | None = None
-    _has_cancelled = False
+    def __init__(self) -> None:
+        super().__init__(lambda: self.held.expires_at)
+        self._task: Task | None = None
+        self._cancellations = 0
 
-    def start(self, is_lost: Callable[[], bool]) -> None:
-        task = self._task = asyncio.current_task()
-        assert task is not None, "a coroutine runs in a task"
-        self._is_lost, self._cancelling = is_lost, task.cancelling()
-        task.get_loop().call_soon(self._precede_step)
-
-    def check(self) -> None:
-        if self._task is not None and not self._has_cancelled and self._is_lost():
-            self._has_cancelled = self._task.cancel()
-
-    def stop(self) -> bool:
-        """Return whether the guard, and nothing else, has cancelled the task."""
-        task, self._task = self._task, None
-        return task is not None and self._has_cancelled and task.uncancel() <= self._cancelling
-
-    def _precede_step(self, _: object = None) -> None:
-        self.check()
-        if (task := self._task) is None or self._has_cancelled or task.done():
+    @contextmanager
+    def cancelling(self, held: HeldLock | None) -> Iterator[None]:
+        """Surround the body. Swallow the cancellation unless the task has others too, as a timeout does."""
+        if held is None or (task := asyncio.current_task()) is None:
+            yield
             return
-        awaited = getattr(task, "_fut_waiter", None)
-        if awaited is None or awaited.done():  # the step is due, so this runs between it and the next one
-            task.get_loop().call_soon(self._precede_step)
+        self.held, self._task, others = held, task, task.cancelling()
+        self._start_timer(task)
+        try:
+            yield
+        except asyncio.CancelledError:
+            if not self._cancellations or task.cancelling() > others + self._cancellations:
+                raise
+        finally:
+            self._task = None
+            self._timer.cancel()
+            for _ in range(self._cancellations):
+                task.uncancel()
+
+    def watch(self) -> None:
+        """Cancel the body if it must stop, and look again when the lease ends otherwise."""
+        if (task := self._task) is None or self._cancellations:
             return
-        others = list(getattr(awaited, "_callbacks", None) or ())
-        for callback, _ in others:
-            awaited.remove_done_callback(callback)
-        awaited.add_done_callback(self._precede_step)
-        for callback, context in others:
-            awaited.add_done_callback(callback, context=context)
+        if self.held.stop.is_set():
+            self._cancellations += task.cancel()
+        else:
+            self._timer.cancel()
+            self._start_timer(task)
+
+    def stop(self, task: Task) -> bool:
+        self.held.stop.set()
+        self._cancellations += 1  # Guarded cancels the task next
+        return True
+
+    def _start_timer(self, task: Task) -> None:
+        # After a suspension this loop may run before the library's thread. It runs all timers that are due
+        # before the steps which they and new input cause.
+        self._timer = task.get_loop().call_later(self.held.remaining, self.watch)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -11,7 +12,8 @@ from rapid.durations import Duration
 
 if TYPE_CHECKING:
     from rapid.blocking import Cluster
-    from rapid.locking.request import HeldLock, Request
+    from rapid.locking.held import HeldLock
+    from rapid.locking.service import Service
 
 
 class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
@@ -23,57 +25,53 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
     """
 
     def __init__(self, cluster: Cluster, name: str = "") -> None:
-        from rapid.blocking import _member, _require_no_loop
-        from rapid.locking.request import Entrance  # imported lazily for a faster start
+        from rapid.blocking import _member
+        from rapid.locking.service import Service  # imported lazily for a faster start
 
-        self._entrance, self._require_no_loop = Entrance(_member(cluster), name), _require_no_loop
+        self._service = Service(_member(cluster), name)
 
     def __enter__(self) -> Self:
-        self._require_no_loop()
-        service = self._entrance.enter()
+        from rapid.blocking import _require_no_loop
+
+        _require_no_loop()
+        started = self._service.enter()
         try:
-            service.started.result()
+            started.result()
         except BaseException:
-            service.retire()
+            self._service.retire()
             raise
         return self
 
     def __exit__(self, *exception: object) -> None:
-        if (ended := self._entrance.exit()) is not None:
-            ended.result()
+        if self._service.cluster._is_mine:  # a forked child has nothing to end
+            self._service.retire().result()
 
     def hold(
         self, name: str, *, timeout: Duration | None = None, limit: int = 1
     ) -> AbstractContextManager[HeldLock]:
         """As :meth:`rapid.locks.hold`."""
-        return cast(
-            "AbstractContextManager[HeldLock]", self._hold(self._entrance.request(name, timeout, limit))
-        )
+        return cast("AbstractContextManager[HeldLock]", hold_on_thread(self._service, name, timeout, limit))
 
     def try_hold(self, name: str, *, limit: int = 1) -> AbstractContextManager[HeldLock | None]:
         """As :meth:`rapid.locks.try_hold`."""
-        return self._hold(self._entrance.request(name, 0, limit, optional=True))
+        return hold_on_thread(self._service, name, 0, limit, optional=True)
 
-    @contextmanager
-    def _hold(self, request: Request) -> Iterator[HeldLock | None]:
-        from rapid.locking.request import CONFIRMATION_TIMEOUT
 
-        self._require_no_loop()
-        claim, decided, confirmed = request.claim, threading.Event(), threading.Event()
+@contextmanager
+def hold_on_thread(
+    service: Service, name: str, timeout: Duration | None, limit: int, *, optional: bool = False
+) -> Iterator[HeldLock | None]:
+    from rapid.blocking import _require_no_loop
 
-        def notice() -> None:
-            (confirmed if claim.is_confirmed else decided).set()
-
-        try:
-            request.send(notice)
-            decided.wait(min(request.patience, threading.TIMEOUT_MAX))
-            if (held := request.take()) is None:
-                request.release()
+    _require_no_loop()
+    decided, confirmed = threading.Event(), threading.Event()
+    claim = service.claim(name, timeout, limit, lambda: (confirmed if claim.is_confirmed else decided).set())
+    try:
+        service.claims.add(claim)
+        decided.wait(min(claim.patience, threading.TIMEOUT_MAX))
+        with service.claims.use(claim, optional=optional) as held:
             yield held
-            if held is None or not self._entrance.cluster._is_mine:
-                return
-            request.check_kept()
-        finally:
-            if self._entrance.cluster._is_mine:
-                request.release()
-        confirmed.wait(CONFIRMATION_TIMEOUT)
+    finally:
+        if service.cluster._is_mine:
+            service.claims.release(claim)
+            confirmed.wait(claim.time_to_confirm(sys.exception()))

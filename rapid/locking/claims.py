@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from rapid.errors import NotExecuted, Overloaded, RapidError, StateError
+from rapid.errors import LeaseLost, NotExecuted, Overloaded, RapidError, StateError, WaitTimeout
+from rapid.locking.held import HeldLock
+from rapid.locking.table import BUSY
 from rapid.log import log
 from rapid.transport.mailbox import Mailbox
 from rapid.views.token import LockToken
@@ -27,8 +31,10 @@ CLAIMS_LIMIT = 10_000
 """The most locks that one block holds and waits for."""
 PARK = 2.0
 """Seconds after which a poll is answered without news."""
-BUSY = "busy"
-"""The verdict on a claim that does not wait. A grant is a token; any other text is an overload."""
+CONFIRMATION_TIMEOUT = 0.5
+"""The most seconds that a release waits until other members can take the lock."""
+CLOSE_PATIENCE = 5.0
+"""Seconds between the warnings of a block that cannot end."""
 
 
 @dataclass(eq=False, slots=True)
@@ -48,27 +54,37 @@ class Claim:
     name: str
     limit: int
     waits: bool
+    """Whether it waits for other holders."""
+    patience: float
+    """The seconds that it waits for its verdict."""
     notify: Callable[[], object]
     number: int = 0
     since: float = 0.0
     is_sent: bool = False
-    verdict: list[int] | str | RapidError | None = None
-    tenure: Tenure | None = None
-    """The tenure in which the lock was granted."""
+    verdict: HeldLock | RapidError | None = None
     must_stop: bool = False
     is_released: bool = False
     is_confirmed: bool = False
     """Whether the grantor knows of the release."""
 
     @property
-    def token(self) -> LockToken | None:
-        if self.tenure is None or not isinstance(self.verdict, list):
-            return None
-        return LockToken(self.tenure.identity[0], *self.verdict)
+    def held(self) -> HeldLock | None:
+        return self.verdict if isinstance(self.verdict, HeldLock) else None
+
+    def time_to_confirm(self, error: BaseException | None) -> float:
+        """Return how long a release waits for the grantor. An interrupted holder does not wait."""
+        is_ordinary = self.held and not self.must_stop and isinstance(error, Exception | None)
+        return CONFIRMATION_TIMEOUT if is_ordinary else 0.0
+
+    def interrupt(self) -> None:
+        self.must_stop = True
+        if self.held is not None:
+            self.held.stop.set()
+        self.notify()
 
 
 class Claims:
-    """Answers the grantor on the library's thread. Any thread may call :meth:`add` and :meth:`release`."""
+    """Takes claims on any thread, and answers the grantor on the library's."""
 
     def __init__(self, client: LeaseClient, loop: asyncio.AbstractEventLoop) -> None:
         self._client, self._clock = client, client.member.environment.clock
@@ -83,13 +99,13 @@ class Claims:
         self._unconfirmed: list[Claim] = []
         self.all: dict[int, Claim] = {}
         self.changed: Wakeup = Wakeup()
-        self.end: RapidError | None = None
-        """The error for further claims, once the block has begun to end."""
+        self.end: str = ""
+        """Why the block takes no further claims, once it has begun to end."""
 
     def add(self, claim: Claim) -> None:
         with self._lock:
-            if self.end is not None:
-                raise StateError(str(self.end))
+            if self.end:
+                raise StateError(self.end)
             if len(self.all) >= CLAIMS_LIMIT:
                 self._client.member.count("locks_refused")
                 raise Overloaded(f"this member holds or awaits {CLAIMS_LIMIT} locks, which is the limit")
@@ -97,6 +113,29 @@ class Claims:
             claim.since = self._clock()
             self.all[claim.number] = self._news[claim.number] = claim
         self._library.post(self.changed.fire)
+
+    @contextmanager
+    def use(self, claim: Claim, *, optional: bool) -> Iterator[HeldLock | None]:
+        """Surround the body of a claim whose wait is over, or raise its refusal."""
+        if claim.verdict is None:
+            cause = "it is held, or no grantor is ready" if claim.waits else "no grantor is ready"
+            raise WaitTimeout(f"no grant of the lock {claim.name!r} within {claim.patience:g} s: {cause}")
+        if not isinstance(held := claim.verdict, HeldLock):
+            if not (optional and isinstance(held, WaitTimeout)):
+                raise held
+            self.release(claim)
+            yield None
+            return
+        if not held.stop.is_set():
+            try:
+                yield held
+            finally:
+                if not (held.valid or self._client.closed):
+                    self._client.member.count("exclusive_overruns")
+                    log.report(logging.ERROR, "a lock was held after its lease had ended", item=claim.name)
+        if held.stop.is_set():  # before the body, or the body has ignored it
+            cause = self.end or "this member's lease was not renewed"
+            raise LeaseLost(f"the lock {claim.name!r} is lost: {cause}")
 
     def release(self, claim: Claim) -> None:
         """Give a lock up, or withdraw the request for it."""
@@ -108,20 +147,28 @@ class Claims:
                 self._news.pop(claim.number, None)
         self._library.post(self.changed.fire)
 
-    def stop(self, error: RapidError) -> None:
+    # the remaining methods run on the library's thread
+
+    def stop(self, reason: str) -> None:
         """Refuse all claims that wait, and have the holders stop."""
         with self._lock:
-            self.end = self.end or error
+            self.end = self.end or reason
             for claim in tuple(self.all.values()):
-                claim.verdict = claim.verdict or StateError(str(self.end))
-                claim.must_stop = True
-                claim.notify()
+                claim.verdict = claim.verdict or StateError(self.end)
+                claim.interrupt()
         self.changed.fire()
+
+    def list_held(self) -> list[Claim]:
+        return [claim for claim in self.all.copy().values() if claim.held]
 
     async def close(self) -> None:
         """Wait for the holders, because a member without the block counts as holding nothing."""
-        while not self._client.closed and any(claim.tenure for claim in self.all.copy().values()):
-            await self.changed.wait(PARK)
+        while not await self.changed.until(
+            lambda: self._client.closed or not self.list_held(), self._clock() + CLOSE_PATIENCE
+        ):
+            log.warning(
+                "a block of locks waits for its holders", items=[c.name for c in self.list_held()[:5]]
+            )
         self._tenure.session = (inf,)  # ends the grantor's poll
         self.changed.fire()
 
@@ -170,7 +217,7 @@ class Claims:
             for claim in listed:
                 claim.is_sent = True
         self._unconfirmed += gone
-        rows = [(one.number, one.name, one.limit, one.waits, one.tenure is not None) for one in listed]
+        rows = [(one.number, one.name, one.limit, one.waits, one.held is not None) for one in listed]
         return json.dumps([is_new, [claim.number for claim in gone], rows]).encode()
 
     def _check_session(self, tenure: Tenure, identity: list[str], session: tuple[int, ...]) -> None:
@@ -184,20 +231,31 @@ class Claims:
         with self._lock:
             for number, verdict in verdicts:
                 if (claim := self.all.get(number)) is not None and claim.verdict is None:
-                    claim.tenure = None if isinstance(verdict, str) else tenure
-                    claim.verdict, claim.since = verdict, self._clock()
-                    granted += claim.tenure is not None
+                    claim.verdict, claim.since = self._read_verdict(claim, verdict, tenure), self._clock()
+                    granted += claim.held is not None
                     claim.notify()
         self._client.member.count("locks_granted", granted)
+
+    def _read_verdict(self, claim: Claim, verdict: list[int] | str, tenure: Tenure) -> HeldLock | RapidError:
+        client = self._client
+        if verdict == BUSY:
+            return WaitTimeout(f"the lock {claim.name!r} is held, and the timeout is 0")
+        if isinstance(verdict, str):
+            client.member.count("locks_refused")
+            return Overloaded(f"the lock {claim.name!r} was refused: {verdict}")
+
+        def until() -> float:
+            return -inf if claim.is_released or client.closed else tenure.until
+
+        return HeldLock(claim.name, LockToken(tenure.identity[0], *verdict), until, client)
 
     def _time_left(self) -> float:
         return self._tenure.until - END_BEFORE * self._client.durations.held - self._clock()
 
     def _interrupt(self) -> None:
-        lost = [claim for claim in self.all.copy().values() if claim.tenure and not claim.must_stop]
+        lost = [claim for claim in self.list_held() if not claim.must_stop]
         for claim in lost:
-            claim.must_stop = True
-            claim.notify()
+            claim.interrupt()
         if count := len(lost):
             self._client.member.count("locks_lost", count)
             log.warning("held locks are lost with the lease", count=count, item=lost[0].name)

@@ -21,7 +21,7 @@ from rapid.work.assignment import find_offers
 from rapid.work.wakeup import Wakeup
 
 if TYPE_CHECKING:
-    from rapid.overlay.member import Member, NodeId
+    from rapid.overlay.member import Endpoint, Member, NodeId
     from rapid.runtime.lease_client import LeaseClient
     from rapid.views.token import FencingToken
 
@@ -63,6 +63,9 @@ class Views:
         if (view := self.newest) is None or view.cluster_id != token.cluster_id:
             return False
         return self.elected_in <= token.version <= view.version
+
+    def has_offer(self, member: Endpoint) -> bool:
+        return self.newest is not None and bool(find_offers(self.newest, member, "singleton", self.name))
 
     async def outwait_removed(self) -> None:
         """Return when the members that were removed so far have no lease."""
@@ -120,41 +123,45 @@ class Grantor:
 
     async def _forget(self, peer: _Peer | None) -> None:
         await self._views.outwait_removed()
-        if peer is not None:
+        if peer is None:
+            self._mark_heard(None)
+        else:
             self._apply(peer, True, [], [])
-        self._mark_heard(peer)
 
     async def _poll(self, peer: _Peer, *, asks: bool) -> None:
         """Follow a member's claims. After any failure, a new session begins with the whole list."""
         views, at, warn_at = self._views, peer.member.endpoint, clock() + TIMEOUT
         while True:
-            while not (asks or find_offers(self._view, at, "singleton", views.name)):
-                await views.changed.wait()
-            peer.session = self._draw_token()
+            if not asks:
+                await views.changed.until(lambda: views.has_offer(at), inf)
+                warn_at = clock() + TIMEOUT
+            peer.session, asks = self._draw_token(), True
             try:
-                while True:
-                    self._apply(peer, *json.loads(await self._call(peer, polls=True)))
-                    self._mark_heard(peer)
+                # a member without a lease refuses verdicts, and its releases must be heard all the same
+                for tells in itertools.chain([False], itertools.repeat(True)):
+                    self._apply(peer, *json.loads(await self._call(peer, polls=True, tells=tells)))
+                    warn_at = clock() + TIMEOUT
+            except ServiceAbsent:
+                asks = False
+                self._apply(peer, True, [], [])
             except CallError as error:
-                asks = not isinstance(error, ServiceAbsent)
-                if not asks:
-                    self._apply(peer, True, [], [])
-                    self._mark_heard(peer)
-                elif peer in self._unheard and clock() >= warn_at:
+                if clock() >= warn_at:
                     warn_at = clock() + 6 * TIMEOUT
-                    log.warning("no lock is granted until a member answers", peer=str(at), reason=str(error))
+                    log.warning(
+                        "locks wait for a member that does not answer", peer=str(at), reason=str(error)
+                    )
             await asyncio.sleep(PAUSE)
 
     async def _push(self, peer: _Peer) -> None:
         """Send the verdicts that come up while the member keeps a poll."""
         while await peer.decided.until(lambda: peer.verdicts, inf):
             try:
-                await self._call(peer, polls=False)
+                await self._call(peer, polls=False, tells=True)
             except CallError:
                 await asyncio.sleep(PAUSE)
 
-    async def _call(self, peer: _Peer, *, polls: bool) -> bytes:
-        verdicts, peer.verdicts = peer.verdicts, {}
+    async def _call(self, peer: _Peer, *, polls: bool, tells: bool) -> bytes:
+        verdicts, peer.verdicts = (peer.verdicts, {}) if tells else ({}, peer.verdicts)
         identity, calls = [self._view.cluster_id, peer.member.node_id.hex()], self._views.client.member.calls
         request = json.dumps([identity, peer.session, polls, list(verdicts.items())]).encode()
         try:
@@ -175,6 +182,8 @@ class Grantor:
             if number not in peer.entries:
                 peer.entries[number] = Entry(name, limit, waits, holds, partial(self._tell, peer, number))
                 self._table.add(peer.entries[number])
+        if is_whole:
+            self._mark_heard(peer)
 
     def _tell(self, peer: _Peer, number: int, refusal: str | None) -> None:
         peer.verdicts[number] = refusal or self._draw_token()

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from contextvars import Context
 from math import inf
 from typing import TYPE_CHECKING
 
-from rapid.errors import StateError
-from rapid.locking.claims import Claims
+from rapid.arguments import require_whole
+from rapid.durations import Duration, to_seconds
+from rapid.errors import SettingsError, StateError
+from rapid.locking.claims import Claim, Claims
 from rapid.locking.grantor import Grantor, Views
+from rapid.runtime.clock import clock
 from rapid.runtime.driver import uncancellable_future
 from rapid.runtime.environment import current
 from rapid.runtime.kept_items import Kept
@@ -25,35 +29,54 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
     from rapid.protocol.outputs import LeaseRenewed
     from rapid.runtime.feed import Changes
-    from rapid.runtime.lease_client import LeaseClient
 
 PREFIX = "rapid.locks:"
 """Begins the name of a block's singleton and of its service."""
+NAME_LIMIT = 255
+ANSWER_LEASES = 5
+"""Leases for which a request that waits for no holder waits for the grantor. A failover takes fewer."""
+_ENDED = "the block of locks has ended"
 
 
 class Service:
-    """Starts at once. To its member it is a block without an offer: it keeps the lease, and owns no item."""
+    """One block. To its member it is a block without an offer: it keeps the lease, and owns no item."""
 
     offer = None
+    _is_entered = False
 
     def __init__(self, cluster: Cluster, name: str) -> None:
-        client = cluster.lease_client
-        self.client: LeaseClient = client
-        self._cluster, self._name, self._views = cluster, name, Views(client, PREFIX + name)
-        self.started: Future[None] = uncancellable_future()
+        self.cluster, self._name = cluster, _check_name(name, 100)
+        self._started: Future[None] = uncancellable_future()
         self._ended: Future[None] = uncancellable_future()
+
+    def enter(self) -> Future[None]:
+        """Begin to run. The future is done when the block takes claims."""
+        if self._is_entered:
+            raise StateError("this block can be entered once; make a new one")
+        environment = self.cluster._require_member().environment
         self._context = Context()  # without the lease of the code that enters the block
-        self._context.run(current.set, client.member.environment)
-        self._thread = client.member.environment.library_loop()
+        self._context.run(current.set, environment)
+        self._thread = environment.library_loop()
         self._loop = self._thread.enter(self._end)
-        self.claims: Claims = Claims(client, self._loop)
+        self.claims: Claims = Claims(self.cluster.lease_client, self._loop)
+        self._is_entered = True
         self._loop.call_soon_threadsafe(self._start, context=self._context.copy())
+        return self._started
+
+    def claim(self, name: str, timeout: Duration | None, limit: int, notify: Callable[[], object]) -> Claim:
+        """Check the arguments of a request, and return its claim."""
+        seconds = to_seconds("timeout", inf if timeout is None else timeout)
+        require_whole("limit", limit, 1, 2**31)
+        self.cluster._require_same_process()
+        if not self._started.done():
+            raise StateError("the block of locks is not entered yet")
+        patience = seconds if seconds > 0 else ANSWER_LEASES * self.cluster.settings.lease
+        return Claim(_check_name(name, NAME_LIMIT), limit, seconds > 0, patience, notify)
 
     def retire(self) -> Future[None]:
         """Begin to end. The future is done when all holders have stopped."""
         if not self._ended.done():
-            ending = StateError("the block of locks has ended")
-            self._loop.call_soon_threadsafe(self.claims.stop, ending, context=self._context.copy())
+            self._loop.call_soon_threadsafe(self.claims.stop, _ENDED, context=self._context.copy())
         return self._ended
 
     def on_renewed(self, event: LeaseRenewed) -> None:
@@ -63,11 +86,8 @@ class Service:
         return Kept("", 0, ())
 
     def status(self) -> WorkStatus:
-        claims = self.claims.all.copy().values()
-        held = tuple(claim.name for claim in claims if claim.tenure)
-        return WorkStatus(
-            "locks", self._name, len(claims), len(claims), len(held), held[:SAMPLE], 0, 0, False
-        )
+        count, held = len(self.claims.all), tuple(claim.name for claim in self.claims.list_held())
+        return WorkStatus("locks", self._name, count, count, len(held), held[:SAMPLE], 0, 0, False)
 
     def _start(self) -> None:
         self._main = self._loop.create_task(self._run())
@@ -75,12 +95,14 @@ class Service:
 
     def _end(self, error: BaseException | None) -> None:
         self._thread.leave(self._end)
-        for future in (self._ended, self.started):
+        for future in (self._ended, self._started):
             if not future.done():
                 future.set_result(None) if error is None else future.set_exception(error)
+        self.claims.stop(_ENDED)
 
     async def _run(self) -> None:
-        client, claims, views = self.client, self.claims, self._views
+        client, claims = self.cluster.lease_client, self.claims
+        views = Views(client, PREFIX + self._name)
         with ExitStack() as stack:
             try:
                 stack.callback(client.member.calls.serve(views.name, claims.answer))
@@ -94,39 +116,44 @@ class Service:
             client.acquire(self)
             stack.callback(client.give_up, self)
             stack.callback((changes := client.changes()).close)
-            stack.callback(asyncio.create_task(self._follow(changes)).cancel)
+            stack.callback(asyncio.create_task(self._follow(changes, views)).cancel)
             try:
                 # without state, so the singleton begins only when all earlier removals are safe
                 async with singleton(
-                    self._cluster,
+                    self.cluster,
                     lambda token: Grantor(views).run(token),
                     name=views.name,
                     exclusive=True,
                     cancel_tasks=True,
                 ):
-                    self.started.set_result(None)
+                    self._started.set_result(None)
                     await claims.changed.until(lambda: claims.end, inf)
             except Exception as error:
-                claims.stop(StateError(f"the block of locks has failed: {error}"))
+                claims.stop(f"the block of locks has failed: {error}")
                 raise
             finally:
                 await claims.close()
 
-    async def _follow(self, changes: Changes) -> None:
+    async def _follow(self, changes: Changes, views: Views) -> None:
         with suppress(StateError):  # the member has failed, and has logged why
             async for change in changes:
                 match change:
                     case ViewChange(view=view) | ViewGap(view=view):
                         self.claims.follow(view)
-                        self._views.follow(change)
-                        self.client.release(self, view.cluster_id, view.version)
+                        views.follow(change)
+                        views.client.release(self, view.cluster_id, view.version)
                     case Evicted() | RejoinFailed() | OtherClusterFound(merging=True):
                         self.claims.follow(None)
-        self.claims.stop(StateError("the member leaves, or is closed"))
+        self.claims.stop("the member leaves, or is closed")
 
     async def _list(self, sender: Endpoint, payload: bytes) -> bytes:
-        now, claims = self.client.member.environment.clock(), self.claims.all.copy().values()
-        rows = [
-            (self._name, one.name, one.limit, one.token and str(one.token), now - one.since) for one in claims
-        ]
+        now, claims = clock(), self.claims.all.copy().values()
+        rows = [(self._name, c.name, c.limit, c.held and str(c.held.token), now - c.since) for c in claims]
         return json.dumps(rows).encode()
+
+
+def _check_name(name: object, limit: int) -> str:
+    with suppress(UnicodeEncodeError):
+        if isinstance(name, str) and len(name) <= limit and len(name.encode()) <= limit:
+            return name
+    raise SettingsError("name", f"{name!r:.80}; take text of at most {limit} bytes in UTF-8, such as a hash")

@@ -6,10 +6,10 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from rapid.locking.claims import BUSY
-
 WAITERS_LIMIT = 10_000
 """The most claims that wait for one name."""
+BUSY = "busy"
+"""The verdict on a claim that does not wait. A grant is a token; any other text is an overload."""
 
 
 @dataclass(eq=False, slots=True)

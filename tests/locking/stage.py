@@ -19,6 +19,7 @@ class Hold:
     began: float = inf
     last_step: float = -inf
     ended: float = inf
+    asked: float = -inf
     error: Exception = None
     done: bool = False
     """Set it to end the body."""
@@ -57,23 +58,37 @@ class Stage:
         ]
         return runs[-1] if runs else None
 
-    def request(self, member, name="x", *, limit=1, timeout=None, step=0.05):
-        hold, network = Hold(member, name, limit), self.network
+    async def use(self, hold, body, *, checked=False, **options):
+        """Pause for each time of ``body`` under a lock, in ``locks.run`` or in an ``async with``."""
+        locks, network = self.blocks[hold.member], self.network
+
+        async def work(held):
+            hold.held = held
+            hold.began = hold.last_step = network.now
+            try:
+                for seconds in body:
+                    await asyncio.sleep(seconds)
+                    hold.last_step = network.now
+            finally:
+                hold.ended = network.now
+
+        hold.asked = network.now
+        if checked:
+            await locks.run(hold.name, work, limit=hold.limit, **options)
+        else:
+            async with locks.hold(hold.name, limit=hold.limit, **options) as held:
+                await work(held)
+
+    def request(self, member, name="x", *, limit=1, step=0.05, **options):
+        hold = Hold(member, name, limit)
 
         async def run():
             try:
-                async with self.blocks[member].hold(name, limit=limit, timeout=timeout) as hold.held:
-                    hold.began = hold.last_step = network.now
-                    try:
-                        while not hold.done:
-                            await asyncio.sleep(step)
-                            hold.last_step = network.now
-                    finally:
-                        hold.ended = network.now
+                await self.use(hold, iter(lambda: None if hold.done else step, None), **options)
             except rapid.RapidError as error:
                 hold.error = error
 
-        hold.task = network.spawn(member, run())
+        hold.task = self.network.spawn(member, run())
         self.holds.append(hold)
         return hold
 
@@ -100,10 +115,11 @@ class Stage:
             earlier = [one for one in begun[:at] if one.name == hold.name]
             beside = [one for one in earlier if one.last_step > hold.began]
             assert len(beside) < min(one.limit for one in (hold, *beside)), f"too many holders of {hold.name}"
-            if hold.limit == 1:
-                ours = [
-                    one.held.token
-                    for one in earlier
-                    if one.held.token.cluster_id == hold.held.token.cluster_id
-                ]
-                assert all(token < hold.held.token for token in ours), f"a token of {hold.name} does not rise"
+            # the grants of a semaphore may arrive in another order
+            for one in earlier:
+                if one.held.token.cluster_id == hold.held.token.cluster_id:
+                    is_ordered = 1 in (one.limit, hold.limit) or one.began < hold.asked
+                    rises = (
+                        one.held.token < hold.held.token if is_ordered else one.held.token != hold.held.token
+                    )
+                    assert rises, f"a token of {hold.name} does not rise"

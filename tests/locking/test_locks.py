@@ -13,6 +13,7 @@ import rapid
 from rapid import blocking
 from rapid.locking import claims, table
 from rapid.testing import virtual
+from tests.docs.programs import defined_by
 from tests.locking.stage import Stage
 
 
@@ -124,6 +125,83 @@ async def test_nested_locks_are_lost_with_one_error_and_leave_the_task_uncancell
 
 
 @virtual
+async def test_a_function_runs_under_a_lock_and_loses_it_with_one_error(network):
+    stage = Stage(network)
+    _, a, b = await stage.start(3)
+
+    async def read(held):
+        return held.name, held.valid
+
+    async def outlast(held):
+        network.suspend(a, sleep=True)
+        await asyncio.sleep(0.001)
+        pytest.fail("a step without the lock")
+
+    async def lose():
+        with pytest.raises(rapid.LeaseLost, match="'x' is lost"):
+            await stage.blocks[a].run("x", outlast)
+        return asyncio.current_task().cancelling()
+
+    assert await stage.blocks[a].run("x", read) == ("x", True)
+    losing = network.spawn(a, lose())
+    await asyncio.sleep(0.1)
+    await stage.acquire(b)
+    network.resume(a)
+    assert await losing == 0
+
+
+@virtual
+async def test_a_cancellation_by_the_application_survives_the_loss_of_the_lock(network):
+    stage = Stage(network)
+    _, a, _ = await stage.start(3)
+
+    async def be_cancelled_twice():
+        async with stage.blocks[a].hold("x"):
+            network.partition(a)
+            try:
+                await asyncio.sleep(60)
+            finally:
+                asyncio.current_task().cancel()
+
+    await asyncio.wait([task := network.spawn(a, be_cancelled_twice())])
+    assert task.cancelled()
+
+
+@virtual
+async def test_a_lock_is_free_when_an_error_leaves_its_body(network):
+    stage = Stage(network)
+    _, a, b = await stage.start(3)
+    network.link(a, latency=0.1)
+    with pytest.raises(KeyError):
+        async with stage.blocks[a].hold("x"):
+            raise KeyError
+    async with stage.blocks[b].try_hold("x") as held:
+        assert held is not None
+
+
+@virtual
+async def test_locks_that_are_stuck_are_logged(network, caplog, monkeypatch):
+    async def refuse(self, sender, payload):
+        if self._client in silent:
+            raise rapid.NotExecuted("no room")
+        return await answer(self, sender, payload)
+
+    silent, answer = [], claims.Claims.answer
+    monkeypatch.setattr(claims.Claims, "answer", refuse)
+    stage = Stage(network)
+    _, a, b = await stage.start(3)
+    silent.append(a.lease_client)
+    with pytest.raises(rapid.LeaseLost):  # noqa: PT012
+        async with stage.blocks[b].hold("x"):
+            stage.exits[b].set()
+            with pytest.raises(asyncio.CancelledError):
+                await asyncio.sleep(1)
+            await asyncio.sleep(15)
+    assert "locks wait for a member that does not answer" in caplog.text
+    assert "a block of locks waits for its holders" in caplog.text
+
+
+@virtual
 async def test_requests_past_a_limit_are_refused_at_once(network, monkeypatch):
     monkeypatch.setattr(claims, "CLAIMS_LIMIT", 3)
     monkeypatch.setattr(table, "WAITERS_LIMIT", 2)
@@ -143,7 +221,7 @@ async def test_requests_past_a_limit_are_refused_at_once(network, monkeypatch):
 async def test_misuse_is_explained(network):
     member = await network.add()
     with pytest.raises(rapid.StateError, match="not entered"):
-        rapid.locks(member).hold("x")
+        await rapid.locks(member).run("x", print)
     async with rapid.locks(member) as locks, rapid.locks(member, "other") as separate:
         for arguments in (
             {"name": 7},
@@ -153,7 +231,7 @@ async def test_misuse_is_explained(network):
             {"timeout": "soon"},
         ):
             with pytest.raises(rapid.SettingsError, match=f"^{next(iter(arguments))}"):
-                locks.hold(**{"name": "x"} | arguments)
+                await locks.run(function=print, **{"name": "x"} | arguments)
         with pytest.raises(rapid.StateError, match="already in locks"):
             async with rapid.locks(member):
                 pass
@@ -164,6 +242,42 @@ async def test_misuse_is_explained(network):
             pass
     async with rapid.locks(member) as again, again.hold("x", timeout=4) as held:
         assert held.valid
+
+
+@virtual
+async def test_the_fence_of_the_manual_outlasts_its_cluster(network):
+    store, earlier = defined_by("locks.md", "class Store")["Store"](":memory:"), []
+    for _ in range(6):
+        member = await network.add(seeds=[])
+        async with rapid.locks(member) as locks:
+            for _ in range(2):
+                async with locks.hold("x") as held:
+                    store.fence(held)
+                    store.write(held, "new")
+                    for late in earlier:
+                        with pytest.raises(PermissionError):
+                            store.write(late, "old")
+                    earlier.append(held)
+        await member.close()
+    assert sorted(ids := [held.token.cluster_id for held in earlier]) != ids
+    with pytest.raises(rapid.LeaseLost):
+        store.fence(earlier[0])
+    store._db.close()
+
+
+async def test_a_thread_shares_the_block_of_an_event_loop():
+    def take(seconds):
+        with locks.hold_blocking("x", timeout=seconds) as held:
+            return held.token
+
+    async with rapid.Cluster("127.0.0.1:0", settings=rapid.Settings.local()) as cluster:
+        async with rapid.locks(cluster) as locks:
+            async with locks.hold("x", timeout=60) as held:
+                with pytest.raises(rapid.WaitTimeout):
+                    await asyncio.to_thread(take, 0)
+            assert await asyncio.to_thread(take, 60) > held.token
+            with pytest.raises(rapid.StateError, match="event loop"):
+                take(0)
 
 
 def test_tokens_of_locks_are_fencing_tokens():

@@ -82,8 +82,9 @@ async def the_next_grantor_does_not_know_a_joiner(stage, patch):
     catch_up, enter, follow, missed = asyncio.Event(), Supervisor._enter_view, grantor.Views.follow, []
 
     async def enter_late(self, view, **options):
-        if self._client is first.lease_client:
-            await catch_up.wait()
+        if self._client is first.lease_client or (self._client is a.lease_client and view.size > 3):
+            while not catch_up.is_set():  # noqa: ASYNC110 - an event serves one loop
+                await asyncio.sleep(0.1)
         await enter(self, view, **options)
 
     def follow_late(self, change):
@@ -92,10 +93,17 @@ async def the_next_grantor_does_not_know_a_joiner(stage, patch):
         else:
             follow(self, change)
 
+    def pass_over_the_joiner(self, *, name, **_):
+        return leader(self, name=name, where=lambda member: member.endpoint in known)
+
+    leader, known = rapid.View.leader, [one.endpoint for one in (first, a, b)]
+    patch.setattr(rapid.View, "leader", pass_over_the_joiner)
     patch.setattr(Supervisor, "_enter_view", enter_late)
+    plant(Supervisor, "_withdraw", lambda real: lambda self, _, task: real(self, 60, task))(patch)
     patch.setattr(grantor.Views, "follow", follow_late)
     stage.exits[first].set()
     await stage.network.until(lambda: a.view.offering("singleton", "rapid.locks:").size == 2)
+    await asyncio.sleep(20)  # the successor's lease on this view outlasts its wait
     joiner = await stage.network.add(app=stage.app)
     await stage.network.until(lambda: joiner in stage.blocks)
     waiter = stage.request(joiner)
@@ -107,7 +115,7 @@ async def the_next_grantor_does_not_know_a_joiner(stage, patch):
     for views, change in missed:
         views.client.member.call(lambda views=views, change=change: follow(views, change))
     await stage.finish(holder)
-    await stage.granted(waiter, within=1)
+    await stage.granted(waiter)
 
 
 async def an_evicted_holder_returns_with_its_node_id(stage, patch):
@@ -161,16 +169,20 @@ async def a_grant_arrives_after_a_removal_and_a_return(stage, patch):
     await stage.granted(slow, within=1)
 
 
-async def the_host_of_a_holder_sleeps(stage, patch):
+async def a_holder_is_suspended(stage, patch, sleep=False):
     _, a, b = await stage.start(3)
-    holder, waiter = await stage.acquire(b, step=0.001), stage.request(a)
-    stage.network.suspend(b, sleep=True)
+    holder, waiter = await stage.acquire(b, step=0.001, checked=sleep), stage.request(a)
+    stage.network.suspend(b, sleep=sleep)
     await stage.granted(waiter)
     stage.network.partition(b)
     stage.network.resume(b)
     await asyncio.sleep(3)
     stage.check()
     assert isinstance(holder.error, rapid.LeaseLost)
+
+
+async def the_host_of_a_holder_sleeps(stage, patch):
+    await a_holder_is_suspended(stage, patch, sleep=True)
 
 
 async def a_body_waits_while_its_lease_ends(stage, patch):
@@ -182,26 +194,33 @@ async def a_body_waits_while_its_lease_ends(stage, patch):
     assert (b.stats["locks_lost"], b.stats["exclusive_overruns"]) == (1, 0)
 
 
-async def a_block_ends_under_a_slow_holder(stage, patch):
+async def a_block_ends_under_a_slow_holder(stage, patch, leaves=False):
     _, a, b = await stage.start(3)
     working = []
 
     async def clean_up_slowly():
-        with pytest.raises(rapid.LeaseLost, match="block of locks has ended"):  # noqa: PT012
+        with pytest.raises(rapid.LeaseLost, match="leaves" if leaves else "has ended"):  # noqa: PT012
             async with stage.blocks[b].hold("x"):
                 working.append(b)
                 try:
                     await asyncio.Event().wait()
                 finally:
-                    await asyncio.sleep(5)
+                    await asyncio.sleep(3)
                     working.clear()
 
     task = stage.network.spawn(b, clean_up_slowly())
     await stage.network.until(lambda: working)
-    stage.exits[b].set()
-    await stage.acquire(a, within=6)
+    if leaves:
+        stage.network.spawn(b, b.leave())
+    else:
+        stage.exits[b].set()
+    await stage.acquire(a, within=4)
     assert not working, "too many holders"
     await task
+
+
+async def a_member_leaves_under_a_slow_holder(stage, patch):
+    await a_block_ends_under_a_slow_holder(stage, patch, leaves=True)
 
 
 async def requests_are_given_up(stage, patch):
@@ -234,6 +253,17 @@ async def a_release_is_lost(stage, patch):
     await stage.finish(holder)
     await stage.granted(waiter, within=0.5)
     assert not loses
+
+
+async def a_member_without_a_lease_gives_a_request_up(stage, patch):
+    _, a, b = await stage.start(3)
+    renew = claims.Claims.renew
+    patch.setattr(Claims, "renew", lambda self, event: self._client is b.lease_client or renew(self, event))
+    await asyncio.sleep(3)
+    refused = stage.request(b, timeout=1)
+    await refused.task
+    assert isinstance(refused.error, rapid.WaitTimeout)
+    await stage.acquire(a, within=0.5)
 
 
 async def waiters_queue_up(stage, patch):
@@ -304,7 +334,7 @@ def forget_only_peers(real):
 
 
 def hide_the_release(self, claim):
-    if claim.tenure is None:
+    if claim.held is None:
         self._news.pop(claim.number, None)
 
 
@@ -319,6 +349,14 @@ def count_grants_from_one(real):
         peer.verdicts[number][1] = next(vars(self).setdefault("grants", itertools.count(1)))
 
     return tell
+
+
+def keep_unlisted_claims(real):
+    return lambda self, peer, _, *rest: real(self, peer, peer in self._unheard, *rest)
+
+
+def tell_in_each_poll(real):
+    return lambda self, peer, polls, tells: real(self, peer, polls=polls, tells=True)
 
 
 async def nothing(*_):
@@ -342,13 +380,18 @@ RULES = {
     "session-return": (a_grant_arrives_after_a_removal_and_a_return, 2, TWO,
         plant(Claims, "follow", answer_any_session)),
     "stop-step": (the_host_of_a_holder_sleeps, 2, TWO,
-        plant(block._Guard, "_precede_step", lambda _: lambda self: None)),
+        plant(block, "Guarded", lambda _: lambda coroutine, lease: coroutine)),
+    "stop-suspended": (a_holder_is_suspended, 2, TWO,
+        plant(block._Guard, "_start_timer", then(lambda self, _: self._timer.cancel()))),
     "stop-timer": (a_body_waits_while_its_lease_ends, 2, "not cancelled in time",
         plant(Claims, "_interrupt", lambda _: lambda self: None)),
     "absence": (a_block_ends_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),
     "withdraw": (requests_are_given_up, 2, STUCK, plant(Claims, "release", then(hide_the_release))),
+    "withdraw-lease": (a_member_without_a_lease_gives_a_request_up, 2, STUCK,
+        plant(Grantor, "_call", tell_in_each_poll)),
+    "leave": (a_member_leaves_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),
     "resume": (a_release_is_lost, 2, STUCK,
-        plant(Grantor, "_apply", lambda real: lambda self, peer, _, *rest: real(self, peer, False, *rest))),
+        plant(Grantor, "_apply", keep_unlisted_claims)),
     "order": (waiters_queue_up, 2, STUCK, plant(table.Table, "add", then(queue_first))),
     "room": (limits_differ, 2, TWO,
         plant(table._Lock, "has_room", lambda _: lambda self, entry: self.holders.total() < entry.limit)),

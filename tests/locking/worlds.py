@@ -1,7 +1,7 @@
 """Random worlds of locks: python -m tests.locking.worlds --seeds 0-4999 --jobs 2.
 
-Clients on every member hold, try, time out and cancel, while members crash, leave, join, sleep and are cut
-off. The faults prefer the grantor and the holders.
+Clients on every member hold, try, time out and cancel, while members crash, restart, leave, join, sleep and
+are cut off. The faults prefer the grantor and the holders, and often overlap.
 """
 
 from __future__ import annotations
@@ -21,19 +21,11 @@ from tests.locking.stage import Hold, Stage
 from tests.worlds.__main__ import parse_seeds
 
 LIMITS = {"a": [1], "b": [1], "pair": [2], "mixed": [1, 3, 3]}
-FAULTS = (
-    "kill",
-    "power",
-    "partition",
-    "one_way",
-    "suspend",
-    "sleep",
-    "hang",
-    "leave",
-    "reenter",
-    "join",
-    "slow",
-)
+ENDS = ("kill", "power", "leave")
+OUTAGES = ("partition", "one_way", "suspend", "sleep", "slow")
+HARMLESS = ("hang", "reenter", "join")
+"""These cost no vote, so they may accompany any other fault."""
+FAULTS = (*ENDS, *OUTAGES, *HARMLESS, "restart", "no_quorum")
 
 
 class World(Stage):
@@ -42,6 +34,9 @@ class World(Stage):
         self.random, self.members, self.counts = network.random, [], Counter()
         self.is_busy, self.clients = True, {}
         self.is_durable = network.seed % 4 == 3
+        self.is_checked = network.seed % 3 == 0
+        """Whether the clients use ``locks.run``. Only then may their hosts sleep."""
+        self.struck, self.events = set(), 0
 
     async def app(self, cluster):
         while not cluster.lease_client.closed and cluster.status.state is not rapid.MemberState.LEAVING:
@@ -51,11 +46,13 @@ class World(Stage):
     async def join(self):
         address = self.network.address()
         self.network.drift(address, self.random.choice([0.91, 1, 1, 1.09]))
-        member = await self.network.add(address, app=self.app, durable=self.is_durable)
-        self.members.append(member)
-        self.clients[member] = [self.network.spawn(member, self.use(member)) for _ in range(2)]
+        self.adopt(await self.network.add(address, app=self.app, durable=self.is_durable))
 
-    async def use(self, member):
+    def adopt(self, member):
+        self.members.append(member)
+        self.clients[member] = [self.network.spawn(member, self.run_client(member)) for _ in range(2)]
+
+    async def run_client(self, member):
         random = self.random
         while self.is_busy:
             await asyncio.sleep(random.expovariate(2))
@@ -63,23 +60,14 @@ class World(Stage):
                 continue
             name = random.choice(list(LIMITS))
             hold = Hold(member, name, random.choice(LIMITS[name]))
+            body, patience = [0.2] * random.choice([1, 1, 5, 40]), random.choice([None, None, 0, 0.01, 2])
+            self.holds.append(hold)
             try:
                 async with asyncio.timeout(random.choice([None, None, None, 0.001, 0.02, 1])):
-                    await self.work(hold, random.choice([None, None, 0, 0.01, 2]))
+                    await self.use(hold, body, timeout=patience, checked=self.is_checked)
             except (TimeoutError, rapid.LeaseLost, rapid.StateError) as error:
                 self.counts[type(error).__name__] += 1
                 hold.error = error
-
-    async def work(self, hold, patience):
-        async with self.blocks[hold.member].hold(hold.name, limit=hold.limit, timeout=patience) as hold.held:
-            self.holds.append(hold)
-            hold.began = hold.last_step = self.network.now
-            try:
-                for _ in range(self.random.choice([1, 2, 10, 80])):
-                    await asyncio.sleep(0.1)
-                    hold.last_step = self.network.now
-            finally:
-                hold.ended = self.network.now
 
     async def settle(self):
         def is_whole(member):
@@ -92,25 +80,26 @@ class World(Stage):
             await self.network.until(lambda member=member: member in self.blocks)
             await self.finish(await self.acquire(member, "probe", within=100))
 
-    async def strike(self, fault):
-        network, random = self.network, self.random
+    def choose_victim(self):
         holders = [hold.member for hold in self.holds if hold.holds]
-        likely = [one for one in (self.grantor(), self.grantor(), *holders[-2:]) if one in self.members]
-        victim, pause = (
-            random.choice([*likely, random.choice(self.members)]),
-            random.choice([0.3, 1.7, 4, 14]),
-        )
+        spared = [one for one in self.members if one not in self.struck]
+        likely = [one for one in (self.grantor(), self.grantor(), *holders[-2:]) if one in spared]
+        self.struck.add(victim := self.random.choice([*likely, self.random.choice(spared)]))
+        return victim
+
+    async def strike(self, fault, delay=0.0):
+        await asyncio.sleep(delay)
+        network, victim, pause = self.network, self.choose_victim(), self.random.choice([0.3, 1.7, 4, 14])
         if self.is_durable and fault in ("kill", "power"):
-            fault = "partition"  # a dead voter would keep its seat, and three of them the quorum
+            fault = "restart"  # a dead voter would keep its seat, and three of them the quorum
+        if fault == "restart" and not self.is_durable:
+            fault = "kill"  # a seed without a state file may found a second cluster
+        if fault == "sleep" and not self.is_checked:
+            fault = "suspend"
         self.counts[fault] += 1
-        if fault in ("kill", "power", "leave"):
-            self.members.remove(victim)
-            if fault == "leave":
-                with suppress(rapid.LeaveTimeout):
-                    await network.spawn(victim, victim.leave())
-            await network.crash(victim, silent=fault == "power")
-            self.blocks.pop(victim, None)
-        if fault in ("kill", "power", "leave", "join"):
+        if fault in (*ENDS, "restart"):
+            await self.replace(victim, fault, pause)
+        elif fault == "join":
             await self.join()
         elif fault == "reenter":
             self.exits[victim].set()
@@ -123,31 +112,70 @@ class World(Stage):
             await asyncio.sleep(pause)
             network.resume(victim)
         else:
-            other = random.choice([one for one in self.members if one is not victim])
-            if fault == "partition":
-                network.partition(victim)
-            elif fault == "one_way":
-                network.cut(*random.sample([victim, other], 2))
-            else:
-                network.link(victim, other, latency=(0.05, 0.6))
+            await self.disturb_links(victim, fault, pause)
+
+    async def replace(self, victim, fault, pause):
+        network = self.network
+        self.members.remove(victim)
+        if fault == "leave":
+            with suppress(rapid.LeaveTimeout):
+                await network.spawn(victim, victim.leave())
+        await network.crash(victim, silent=fault == "power")
+        self.blocks.pop(victim, None)
+        if fault == "restart":
             await asyncio.sleep(pause)
-            network.heal()
-            network.link(victim, other, latency=(0.0002, 0.001))
+            self.adopt(await network.restart(victim))
+        else:
+            if pause > 2:
+                await network.until(
+                    lambda: all(one.view.member(victim.endpoint) is None for one in self.members)
+                )
+            else:
+                self.events += 1
+            await self.join()
+
+    async def disturb_links(self, victim, fault, pause):
+        network, other = self.network, self.random.choice([one for one in self.members if one is not victim])
+        if fault == "partition":
+            network.partition(victim)
+        elif fault == "no_quorum":
+            network.partition(*self.members)
+        elif fault == "one_way":
+            network.cut(*self.random.sample([victim, other], 2))
+        else:
+            network.link(victim, other, latency=(0.05, 0.6))
+        await asyncio.sleep(pause)
+        network.heal()
+        network.link(victim, other, latency=(0.0002, 0.001))
+
+    async def disturb(self):
+        """Strike with one fault, or with two at nearly the same time, and wait for the recovery."""
+        random, self.struck = self.random, set()
+        lost = {member: member.stats["locks_lost"] for member in self.members}
+        faults = [self.strike(first := random.choice(FAULTS))]
+        if random.random() < 0.6 and first != "no_quorum":
+            # the second fault must leave a quorum
+            second = random.choice((*ENDS, *OUTAGES[:4], *HARMLESS) if len(self.members) >= 5 else HARMLESS)
+            faults.append(self.strike(second, random.choice([0, 0.05, 0.7, 2.5, 5])))
+        self.events = len(faults)
+        await asyncio.gather(*faults)
+        await self.settle()
+        # a view change beside a failed voter that is not removed yet may outlast a short lease
+        if self.events == 1 and first not in ("no_quorum", "one_way", "slow"):
+            for member in lost.keys() - self.struck:
+                assert member.stats["locks_lost"] == lost[member], (
+                    f"a bystander's lock did not survive {first}"
+                )
 
     async def run(self, network):
         random = self.random
         network.link(latency=random.choice([(0.0002, 0.001), (0.005, 0.03)]))
-        for _ in range(size := random.choice([3, 3, 4, 5])):
+        for _ in range(random.choice([3, 3, 4, 5, 5])):
             await self.join()
         await self.settle()
-        for _ in range(random.randint(1, 3)):
+        for _ in range(random.randint(1, 2)):
             await asyncio.sleep(random.uniform(0, 2))
-            faults = [random.choice(FAULTS)]
-            if random.random() < 0.5:  # a second fault, which must leave a quorum
-                faults.append(random.choice(FAULTS[2:7] if size == 5 else ("join", "hang")))
-            for fault in faults:
-                await self.strike(fault)
-            await self.settle()
+            await self.disturb()
         self.is_busy = False
         # progress: all who wait without a timeout are served, and no grant is left behind
         async with asyncio.timeout(150):
@@ -157,7 +185,7 @@ class World(Stage):
         self.check()
         overruns = sum(member.stats["exclusive_overruns"] for member in self.members)
         assert not overruns or self.counts.keys() & {"suspend", "sleep", "hang"}, "a body outlived its lease"
-        self.counts["grants"] = len(self.holds)
+        self.counts["grants"] = sum(hold.held is not None for hold in self.holds)
 
 
 def run_seed(seed):
