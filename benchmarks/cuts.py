@@ -3,21 +3,19 @@
 The first table has the CPU time of a small change in clusters of several sizes. The second has the longest
 time for which a large join holds the event loop. One node is fed encoded frames, without sockets, and does
 the driver's work for each output. Times are the thread's CPU time, without waiting for a core or a disk.
-
-The script also measures another checkout: ``PYTHONPATH=CHECKOUT python -P benchmarks/cuts.py``.
 """
 
 from __future__ import annotations
 
 import argparse
 import gc
-import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from importlib.util import find_spec
+from itertools import product
 from multiprocessing import get_context
 from pathlib import Path
 from random import Random
@@ -27,6 +25,7 @@ from time import thread_time
 from typing import TYPE_CHECKING
 
 import rapid
+from benchmarks.output import Result, record
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
@@ -277,6 +276,20 @@ def measure_large(path: str, durable: bool, joiners: int, entries: int) -> tuple
     return max(whole), max(seconds - collected for seconds, collected in turns), sum(whole)
 
 
+def measure_all(options: argparse.Namespace) -> Iterator[Result]:
+    """Yield the results of both tables."""
+    for size in options.sizes:
+        for voters, variant in ((None, "all vote"), (5, "five others vote")):
+            values = {"cpu_ms": 1000 * measure_small(size, voters, options.entries)}
+            yield Result("small-cut", "rapid", size, values, variant)
+    for durable, path, _ in product((False, True), PATHS, range(options.rounds)):
+        with ProcessPoolExecutor(1, get_context("spawn")) as fresh:  # with empty caches
+            times = fresh.submit(measure_large, path, durable, options.joiners, options.entries).result()
+        names = ("longest_turn_ms", "without_collection_ms", "all_turns_ms")
+        values = {name: 1000 * seconds for name, seconds in zip(names, times, strict=True)}
+        yield Result("large-cut", "rapid", options.joiners, values, "durable " * durable + path)
+
+
 def main() -> None:
     """Print both tables."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.cuts", description=__doc__)
@@ -287,24 +300,7 @@ def main() -> None:
     options = parser.parse_args()
     if min(options.sizes) < 2 * CHANGES or min(options.joiners, options.rounds) < 1:
         parser.error(f"expected sizes of at least {2 * CHANGES}, and at least one joiner and one round")
-    print(f"{Path(rapid.__file__).parent}; Python {sys.version.split()[0]}\n", file=sys.stderr)
-    print("| members | all vote, ms | five others vote, ms |\n|---|---|---|")
-    for size in options.sizes:
-        times = (measure_small(size, voters, options.entries) for voters in (None, 5))
-        print(f"| {size:,} | {' | '.join(f'{1000 * seconds:.2f}' for seconds in times)} |", flush=True)
-    print(
-        f"\n| {options.joiners:,} joiners | longest turn, ms | without garbage collection | all turns, ms |"
-    )
-    print("|---|---|---|---|")
-    for durable in (False, True):
-        for path in PATHS:
-            rounds = []
-            for _ in range(options.rounds):
-                with ProcessPoolExecutor(1, get_context("spawn")) as fresh:  # with empty caches
-                    run = fresh.submit(measure_large, path, durable, options.joiners, options.entries)
-                    rounds.append(run.result())
-            cells = " | ".join(f"{1000 * median(column):.0f}" for column in zip(*rounds, strict=True))
-            print(f"| {'durable ' * durable}{path} | {cells} |", flush=True)
+    record(measure_all(options))
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """Measures plans by a policy in SQL beside a greedy plan, a plain program, and a hash ring.
 
-python benchmarks/declarative.py sizes [--repeat 20]
-python benchmarks/declarative.py tight [--repeat 50]
+python -m benchmarks.declarative sizes [--repeat 20]
+python -m benchmarks.declarative tight [--repeat 50]
 
 ``sizes`` removes one member in twenty (one of five) from clusters that are 60 % full afterwards. ``tight``
 places all shards of clusters that are 95 % full then, with three shards for each member. The three shards of
@@ -18,16 +18,17 @@ import random
 import sqlite3
 import sys
 from collections import Counter
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
-from statistics import linear_regression, mean, median, quantiles
-from time import perf_counter, process_time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from statistics import mean
+from time import perf_counter
 from typing import Any
 
 from ortools.sat.python import cp_model
 
+from benchmarks.output import Result, record, summarize_times
 from rapid import Endpoint, HashRing, Member, NodeId
-from rapid.declarative import Infeasible, Model, Plan, SolveTimeout, model, scope, search, tables
+from rapid.declarative import Infeasible, Model, Plan, SolveTimeout
 
 SIZES = ((20, 5, 0.5), (250, 25, 1.0), (500, 50, 1.0), (1000, 100, 1.0), (2000, 200, 2.0), (5000, 500, 5.0))
 """Shards, members, and the seconds for a plan."""
@@ -117,6 +118,7 @@ def make(
 
 
 Placed = dict[str, str]
+Values = dict[str, float]
 
 
 def declared(case: Case, seconds: float) -> tuple[Placed | None, Plan | None]:
@@ -132,18 +134,17 @@ def declared(case: Case, seconds: float) -> tuple[Placed | None, Plan | None]:
     )
     has_zones = len(set(case.zones.values())) < len(case.zones)
     compiled = Model(db, POLICY.format(apart=BY_ZONE if has_zones else BY_MEMBER))
-    began = CLOCK()
+    began = perf_counter()
     try:
         plan = compiled.solve(seconds)
     except (Infeasible, SolveTimeout):
         return None, None
     finally:
-        TIMES.append(CLOCK() - began)
+        TIMES.append(perf_counter() - began)
         db.close()
     return case.before | {str(move.key[0]): str(move.after) for move in plan.moves}, plan
 
 
-CLOCK: Callable[[], float] = perf_counter
 TIMES: list[float] = []
 """What the newest calls have taken, without the making of tables."""
 
@@ -159,7 +160,7 @@ def greedy_by_room(case: Case, seconds: float) -> Placed | None:
 
 
 def _greedy(case: Case, cost: Callable[[str, int], int]) -> Placed | None:
-    began = CLOCK()
+    began = perf_counter()
     placed = {shard: member for shard, member in case.before.items() if member in case.capacities}
     loads = Counter(dict.fromkeys(case.capacities, 0))
     tenants = set()
@@ -175,18 +176,18 @@ def _greedy(case: Case, cost: Callable[[str, int], int]) -> Placed | None:
                 if loads[m] + load <= case.capacities[m] and (tenant, case.zones[m]) not in tenants
             ]
             if not able:
-                TIMES.append(CLOCK() - began)
+                TIMES.append(perf_counter() - began)
                 return None
             member = placed[shard] = min(able, key=lambda m: cost(m, loads[m]))
             loads[member] += load
             tenants.add((tenant, case.zones[member]))
-    TIMES.append(CLOCK() - began)
+    TIMES.append(perf_counter() - began)
     return placed
 
 
 def naive(case: Case, seconds: float) -> Placed | None:
     """A Boolean for each shard and member, and one weighted objective."""
-    began = CLOCK()
+    began = perf_counter()
     program = cp_model.CpModel()
     on: dict[tuple[str, str], Any] = {
         (s, m): program.new_bool_var("") for s, _, _ in case.shards for m in case.capacities
@@ -209,9 +210,9 @@ def naive(case: Case, seconds: float) -> Placed | None:
     program.maximize((total + 1) * stay - busiest)
     solver = cp_model.CpSolver()
     solver.parameters.num_workers = 1
-    solver.parameters.max_time_in_seconds = max(0.001, seconds - (CLOCK() - began))
+    solver.parameters.max_time_in_seconds = max(0.001, seconds - (perf_counter() - began))
     status = solver.solve(program)
-    TIMES.append(CLOCK() - began)
+    TIMES.append(perf_counter() - began)
     if status not in (cp_model.OPTIMAL, cp_model.FEASIBLE):
         return None
     return {s: m for (s, m), variable in on.items() if solver.boolean_value(variable)}
@@ -219,7 +220,7 @@ def naive(case: Case, seconds: float) -> Placed | None:
 
 def ring(case: Case, seconds: float) -> Placed:
     """By hash, which knows neither loads nor tenants. Before, it was one by hash as well."""
-    began = CLOCK()
+    began = perf_counter()
     members = {
         Member(
             Endpoint(name, 7400), NodeId(name.encode().ljust(16, b".")[:16]), {"weight": str(capacity)}
@@ -228,7 +229,7 @@ def ring(case: Case, seconds: float) -> Placed:
     }
     owner = HashRing(list(members)).owner
     placed = {shard: members[owner(shard)] for shard, _, _ in case.shards}
-    TIMES.append(CLOCK() - began)
+    TIMES.append(perf_counter() - began)
     return placed
 
 
@@ -242,48 +243,18 @@ def summary(case: Case, placed: Placed | None) -> tuple[int, int] | None:
     return sum(placed[s] != m for s, m in case.before.items()), max(loads.values())
 
 
-@dataclass(frozen=True)
-class Row:
-    """The figures of one way to place on all cases of one size."""
-
-    way: str
-    cases: int
-    times: list[float]
-    found: list[tuple[int, int]]
-    """The moves and the busiest member of each valid placement."""
-    proven: str = ""
-
-    def cells(self) -> list[str]:
-        """What the table shows."""
-        moves, busiest = (
-            (f"{mean(figures):.1f}" for figures in zip(*self.found, strict=True)) if self.found else "--"
-        )
-        p95 = quantiles(self.times, n=20, method="inclusive")[-1]
-        return [
-            self.way,
-            f"{1000 * median(self.times):.1f}",
-            f"{1000 * p95:.1f}",
-            f"{len(self.found)} of {self.cases}",
-            moves,
-            busiest,
-            self.proven,
-        ]
-
-
-def measure(
-    way: str, solve: Callable[[Case, float], Placed | None], cases: Sequence[Case], seconds: float
-) -> Row:
+def measure(solve: Callable[[Case, float], Placed | None], cases: Sequence[Case], seconds: float) -> Values:
     """Place all cases in one way."""
     TIMES.clear()
-    found = [summary(case, solve(case, seconds)) for case in cases]
-    return Row(way, len(cases), list(TIMES), [figures for figures in found if figures is not None])
+    found = [figures for case in cases if (figures := summary(case, solve(case, seconds))) is not None]
+    values = summarize_times(TIMES) | {"valid": len(found)}
+    if found:
+        values |= {"moves": mean(moves for moves, _ in found), "busiest": mean(load for _, load in found)}
+    return values
 
 
-def compare(
-    shards: int, members: int, seconds: float, full: float, repeat: int, *, zones: bool = False
-) -> list[Row]:
-    """All ways to place, on the same cases."""
-    cases = [make(seed, shards, members, full, anew=full > 0.9, zones=zones) for seed in range(repeat)]
+def compare(cases: Sequence[Case], seconds: float) -> Iterator[tuple[str, Values]]:
+    """Yield the figures of each way to place the same cases."""
     plans: list[Plan] = []
 
     def by_policy(case: Case, limit: float) -> Placed | None:
@@ -292,21 +263,26 @@ def compare(
             plans.append(plan)
         return placed
 
-    rows = [measure("policy", by_policy, cases, seconds)]
-    moves, balance = ([plan.objectives[at] for plan in plans] for at in (0, 1))
-    gaps = [objective.bound - objective.value for objective in moves if objective.bound is not None]
-    proven = f"moves {sum(o.is_proven for o in moves)}, balance {sum(o.is_proven for o in balance)}"
-    if any(gaps):
-        proven += f"; at most {max(gaps):g} moves too many"
-    rows[0] = replace(rows[0], proven=proven)
-    rows.append(measure("greedy", greedy, cases, seconds))
-    rows.append(measure("greedy by room", greedy_by_room, cases, seconds))
-    if shards * members <= NAIVE_CHOICES:
-        rows.append(measure("naive", naive, cases, seconds))
-    return [*rows, measure("ring", ring, cases, seconds)]
+    values = measure(by_policy, cases, seconds)
+    for at, name in enumerate(("moves_proven", "balance_proven")):
+        values[name] = sum(plan.objectives[at].is_proven for plan in plans)
+    yield "policy", values
+    yield "greedy", measure(greedy, cases, seconds)
+    yield "greedy by room", measure(greedy_by_room, cases, seconds)
+    if len(cases[0].shards) * len(cases[0].capacities) <= NAIVE_CHOICES:
+        yield "naive", measure(naive, cases, seconds)
+    yield "ring", measure(ring, cases, seconds)
 
 
-HEAD = ["shards on members", "way", "p50 ms", "p95 ms", "valid", "moves", "busiest", "proven"]
+def measure_all(options: argparse.Namespace) -> Iterator[Result]:
+    """Yield a result for each size and way."""
+    sizes, full = (SIZES, 0.6) if options.what == "sizes" else (TIGHT, 0.95)
+    for shards, members, seconds in (size for size in sizes if size[0] <= options.most):
+        seeds = range(options.repeat)
+        cases = [make(seed, shards, members, full, anew=full > 0.9, zones=options.zones) for seed in seeds]
+        variant = f"{shards} on {members}, {100 * full:.0f} % full" + ", with zones" * options.zones
+        for way, values in compare(cases, seconds):
+            yield Result("placement", way, members, values, variant)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -317,30 +293,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--repeat", type=int, default=20, help="cases of each size")
     parser.add_argument("--most", type=int, default=5000, help="no size with more shards than this")
     parser.add_argument("--zones", action="store_true", help="the shards of a tenant are in different zones")
-    parser.add_argument(
-        "--cpu",
-        action="store_true",
-        help="count the CPU time of this process, which has one thread: for a machine that is busy",
-    )
-    options = parser.parse_args(arguments)
-    if options.cpu:
-        global CLOCK
-        CLOCK = process_time
-        for module in (model, scope, search, tables):
-            vars(module).update(monotonic=process_time)
-    sizes, full = (SIZES, 0.6) if options.what == "sizes" else (TIGHT, 0.95)
-    points = []
-    print(f"| {' | '.join(HEAD)} |\n|{'---|' * len(HEAD)}", flush=True)
-    for shards, members, seconds in sizes:
-        if shards <= options.most:
-            rows = compare(shards, members, seconds, full, options.repeat, zones=options.zones)
-            for row in rows:
-                print(f"| {' | '.join([f'{shards} on {members}', *row.cells()])} |", flush=True)
-            points.append((math.log(shards), math.log(median(rows[0].times))))
-    if len(points) > 2 and options.what == "sizes":
-        x, y = zip(*points[1:], strict=True)
-        exponent = linear_regression(x, y).slope
-        print(f"\nThe median time grows with the number of shards to the power {exponent:.2f}.")
+    record(measure_all(parser.parse_args(arguments)))
     return 0
 
 

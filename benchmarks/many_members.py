@@ -14,6 +14,7 @@ from asyncio.subprocess import PIPE, Process
 from collections.abc import Sequence
 
 import rapid
+from benchmarks.output import Result, record
 from rapid.bench.addresses import free_addresses
 
 WITHIN = 300.0
@@ -84,9 +85,11 @@ def main() -> None:
     if options.share is not None:
         asyncio.run(share(options.members, options.share, options.listen, options.seeds))
         return
-    for number in range(options.runs):
-        seconds = asyncio.run(run(options.members, options.processes, options.voters))
-        print(f"run {number + 1}: {options.members} members, {options.processes} processes, {seconds:.1f} s")
+    times = (
+        asyncio.run(run(options.members, options.processes, options.voters)) for _ in range(options.runs)
+    )
+    variant = f"in {options.processes} processes"
+    record(Result("many-members", "rapid", options.members, {"seconds": each}, variant) for each in times)
 
 
 if __name__ == "__main__":

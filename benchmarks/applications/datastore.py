@@ -10,20 +10,18 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import json
 import random
 import sys
 import time
-from collections.abc import Sequence
-from dataclasses import asdict
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from benchmarks.applications.figures import write_datastore
+from benchmarks.applications.figures import Trace, plot_datastore, summarize_datastore
 from benchmarks.applications.store import data_address
+from benchmarks.output import Result, record
 from rapid import Settings
 from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.bench.network import Network, between, obstacle
-from rapid.bench.origin import origin
 from rapid.bench.rings import rings
 from rapid.parsing import duration
 
@@ -48,7 +46,7 @@ def partner(leader: str, everyone: Sequence[str], seed: int) -> str:
     return random.Random(seed).choice(fit)
 
 
-async def measure(system: str, options: argparse.Namespace, seed: int) -> dict[str, object]:
+async def measure(system: str, options: argparse.Namespace, seed: int) -> Trace:
     """One run: ``before`` seconds of load, then the black hole for ``after`` seconds."""
     with Network(options.servers + 1) as network:
         *hosts, clients = network.hosts
@@ -83,17 +81,13 @@ async def measure(system: str, options: argparse.Namespace, seed: int) -> dict[s
         "begun": begun,
         "struck": struck,
         "ended": begun + seconds,
-        "leader": leader,
-        "other": other,
         "dropped": dropped,
-        "rings": [rings(other, leader, everyone), rings(leader, other, everyone)],
         "leaders": sorted(
             (report["t"], str(server), report["leader"])
             for server in servers
             for report in server.events("leader")
         ),
         "done": result["done"],
-        "conflicts": result["conflicts"],
     }
 
 
@@ -123,6 +117,16 @@ async def settled(fleet: Fleet, servers: Sequence[AgentProcess], seconds: float)
     return next(str(server) for server in servers if data_address(str(server)) == leader)
 
 
+def measure_all(options: argparse.Namespace) -> Iterator[Result]:
+    """Run the systems in turn, and plot the last run of each."""
+    last = {}
+    for number in range(1, options.runs + 1):
+        for system in SYSTEMS:
+            run = last[system] = asyncio.run(measure(system, options, number))
+            yield Result("datastore", system, options.servers, summarize_datastore(run))
+    plot_datastore(list(last.values()), options.out)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--out", type=Path, default=Path("build/applications/datastore"), metavar="DIR")
@@ -139,20 +143,7 @@ def main() -> int:
     if (reason := obstacle()) is not None:
         print(f"no network to break: {reason}", file=sys.stderr)
         return 3
-    runs = []
-    for number in range(1, options.runs + 1):
-        for system in SYSTEMS:
-            print(f"{system}, run {number}", flush=True)
-            runs.append(asyncio.run(measure(system, options, number)))
-    options.out.mkdir(parents=True, exist_ok=True)
-    results = {
-        "origin": asdict(origin("namespaces")),
-        "options": {name: value for name, value in vars(options).items() if name != "out"},
-        "runs": runs,
-    }
-    (options.out / "results.json").write_text(json.dumps(results))
-    for file in write_datastore(results, options.out):
-        print(file)
+    record(measure_all(options))
     return 0
 
 

@@ -9,22 +9,21 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import json
 import random
 import signal
 import sys
 import time
-from dataclasses import asdict
+from collections.abc import Iterator
 from pathlib import Path
 
 from benchmarks.applications.balancer import http_address
-from benchmarks.applications.figures import write_discovery
+from benchmarks.applications.figures import Trace, plot_discovery, summarize_discovery
+from benchmarks.output import Result, record
 from examples.service_discovery.nginx import NoNginx
 from examples.service_discovery.nginx import command as nginx_command
 from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.bench.addresses import free_addresses
 from rapid.bench.deployment import AT_ONCE
-from rapid.bench.origin import origin
 from rapid.bench.peers import Peer, build, named
 from rapid.bench.progress import Progress
 from rapid.parsing import duration
@@ -34,7 +33,7 @@ LIMIT = 120.0
 HOW = {"kill": signal.SIGKILL, "freeze": signal.SIGSTOP}
 
 
-async def measure(peer: Peer, options: argparse.Namespace, seed: int) -> dict[str, object]:
+async def measure(peer: Peer, options: argparse.Namespace, seed: int) -> Trace:
     """One run: ``before`` seconds of load, then the failure, and ``after`` seconds more."""
     me, http, *members = free_addresses(2 + options.backends)
     async with Fleet() as fleet:
@@ -89,6 +88,21 @@ async def backend(fleet: Fleet, peer: Peer, address: str, seed: str) -> tuple[Ag
     return server, member
 
 
+def measure_all(options: argparse.Namespace) -> Iterator[Result]:
+    """Run the peers in turn, and plot the last run of each."""
+    peers, last = [named(name) for name in options.peers.split(",")], {}
+    with Progress(len(peers)) as progress:
+        missing = build(peers, progress)
+    for name, problem in missing.items():
+        print(f"missing: {name}: {problem}", file=sys.stderr)
+    for number in range(1, options.runs + 1):
+        for peer in (peer for peer in peers if peer.name not in missing):
+            run = last[peer.name] = asyncio.run(measure(peer, options, number))
+            yield Result("discovery", peer.name, options.backends, summarize_discovery(run))
+    if last:
+        plot_discovery(list(last.values()), options.out)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--out", type=Path, default=Path("build/applications/discovery"), metavar="DIR")
@@ -109,25 +123,7 @@ def main() -> int:
     except NoNginx as problem:
         print(problem, file=sys.stderr)
         return 3
-    peers = [named(name) for name in options.peers.split(",")]
-    with Progress(len(peers)) as progress:
-        missing = build(peers, progress)
-    runs = []
-    for number in range(1, options.runs + 1):
-        for peer in peers:
-            if peer.name not in missing:
-                print(f"{peer.name}, run {number}", flush=True)
-                runs.append(asyncio.run(measure(peer, options, number)))
-    options.out.mkdir(parents=True, exist_ok=True)
-    results = {
-        "origin": asdict(origin("shared")),
-        "options": {name: value for name, value in vars(options).items() if name not in ("out", "peers")},
-        "runs": runs,
-        "missing": [f"missing: {name}: {problem}" for name, problem in missing.items()],
-    }
-    (options.out / "results.json").write_text(json.dumps(results))
-    for file in write_discovery(results, options.out):
-        print(file)
+    record(measure_all(options))
     return 0
 
 

@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import json
-import math
 import signal
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 
 import rapid
 from benchmarks.calls.launch import launch
+from benchmarks.output import Result, record, summarize_times
 from rapid.agent.fleet import Fleet
 from rapid.parsing import duration
 
@@ -64,7 +63,12 @@ async def run(options: argparse.Namespace) -> list[float]:
                 waits.append((await follow(lambda: block.call(0, b""), pid, options.size))[1])
                 if options.how == "leave":
                     await launch(fleet, 1, *arguments)
-            return sorted(waits)
+            return waits
+
+
+def summarize(options: argparse.Namespace) -> Iterator[Result]:
+    values = summarize_times(asyncio.run(run(options))) | {"state_mb": options.size / 1e6}
+    yield Result("hand-off", "rapid", options.members, values)
 
 
 def main() -> None:
@@ -74,17 +78,10 @@ def main() -> None:
     parser.add_argument("--size", type=int, default=1_000_000, help="bytes of state (default: 1000000)")
     parser.add_argument("--how", choices=["update", "leave"], default="update", help="what moves the shard")
     parser.add_argument("--settle", type=duration, default=1.0, help="seconds before each move (default: 1)")
-    parser.add_argument("--json", action="store_true", help="print the longest call of each move as JSON")
     options = parser.parse_args()
     if options.members < 3 or options.moves < 1:
         parser.error("it takes at least 3 members and 1 move")
-    waits = asyncio.run(run(options))
-    if options.json:
-        print(json.dumps({"members": options.members, "size": options.size, "waits": waits}))
-        return
-    shown = {"median": 0.5, "p95": 0.95, "longest": 1.0}
-    figures = (f"{name} {waits[math.ceil(q * len(waits)) - 1] * 1000:.0f} ms" for name, q in shown.items())
-    print(f"{options.members} members, {len(waits)} moves of {options.size} bytes: {', '.join(figures)}")
+    record(summarize(options))
 
 
 if __name__ == "__main__":

@@ -15,12 +15,8 @@ import sys
 import tempfile
 from contextlib import AsyncExitStack
 
-COLUMNS = {
-    "median": "median latency, µs",
-    "p99": "p99, µs",
-    "throughput": "messages/s to all",
-    "cpu": "listener's CPU per paced message, µs",
-}
+from benchmarks.output import Result, record
+
 SYSTEMS = ("redis", "redis-pipelined", "rapid")
 
 
@@ -57,12 +53,12 @@ async def measure(system: str, listeners: int, options: argparse.Namespace) -> d
         found = [json.loads(await read(side)) for side in sides]
     if any(one["count"] != options.burst for one in found):
         raise SystemExit(f"{system} has lost messages")
-    latencies = [latency * 1e6 for one in found for latency in one["latencies"]]
+    latencies = [latency * 1000 for one in found for latency in one["latencies"]]
     return {
-        "median": statistics.median(latencies),
-        "p99": statistics.quantiles(latencies, n=100)[-1],
-        "throughput": options.burst / max(one["seconds"] for one in found),
-        "cpu": statistics.mean(one["cpu"] for one in found) / options.paced * 1e6,
+        "median_ms": statistics.median(latencies),
+        "p99_ms": statistics.quantiles(latencies, n=100)[-1],
+        "per_second": options.burst / max(one["seconds"] for one in found),
+        "listener_cpu_ms": statistics.mean(one["cpu"] for one in found) / options.paced * 1000,
     }
 
 
@@ -78,17 +74,11 @@ def main() -> None:
     options = parser.parse_args()
     if shutil.which("redis-server") is None:
         parser.error("redis-server is not on the PATH")
-    print("| listeners | system |", " | ".join(COLUMNS.values()), "|\n|" + "---|" * (len(COLUMNS) + 2))
-    for listeners in options.listeners:
-        rounds = [
-            {system: asyncio.run(measure(system, listeners, options)) for system in SYSTEMS}
-            for _ in range(options.rounds)
-        ]
-        for system in SYSTEMS:
-            medians = (statistics.median(one[system][column] for one in rounds) for column in COLUMNS)
-            print(
-                f"| {listeners} | {system} |", " | ".join(f"{one:,.0f}" for one in medians), "|", flush=True
-            )
+    record(
+        Result("publish", system, listeners, asyncio.run(measure(system, listeners, options)))
+        for listeners in options.listeners
+        for system in SYSTEMS * options.rounds
+    )
 
 
 if __name__ == "__main__":

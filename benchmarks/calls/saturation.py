@@ -5,11 +5,12 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
-import sys
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 
 from benchmarks.calls.launch import launch
+from benchmarks.output import Result, record
 from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.parsing import duration
 
@@ -26,29 +27,37 @@ def outcomes(callers: list[AgentProcess]) -> Counter[str]:
     return sum(newest, Counter())
 
 
-async def run(options: argparse.Namespace) -> int:
+async def run(options: argparse.Namespace) -> list[Result]:
     async with Fleet() as fleet:
         (owner,) = await launch(fleet, 1)
         flood = f"--seed={owner}", f"--flood={options.in_flight}", f"--size={options.size}"
         callers = await launch(fleet, options.callers, *flood)
-        print("| seconds | owner, MB | largest caller, MB | calls so far |\n|---|---|---|---|")
+        results = []
         for sample in range(1, SAMPLES + 1):
             await asyncio.sleep(options.seconds / SAMPLES)
-            memory = f"{resident_megabytes(owner):.0f} | {max(map(resident_megabytes, callers)):.0f}"
-            print(
-                f"| {sample * options.seconds / SAMPLES:g} | {memory} | {dict(outcomes(callers))} |",
-                flush=True,
+            memory = {
+                "owner_mb": resident_megabytes(owner),
+                "caller_mb": max(map(resident_megabytes, callers)),
+            }
+            variant = f"after {sample * options.seconds / SAMPLES:g} s"
+            results.append(
+                Result("saturation", "rapid", 1 + len(callers), memory | outcomes(callers), variant)
             )
         disturbed = 0
         for member in fleet.agents:
             changes = member.events("change")
             sizes = [change["size"] for change in changes]
             disturbed += sizes != sorted(sizes) or any(change["kind"] != "ViewChange" for change in changes)
-        print(f"\n{disturbed} members saw a removal, an eviction or a lost quorum")
-        return int(disturbed > 0 or not outcomes(callers)["answered"])
+        if disturbed or not outcomes(callers)["answered"]:
+            raise SystemExit(f"no answer, or {disturbed} members saw a removal, an eviction or a lost quorum")
+        return results
 
 
-def main() -> int:
+def measure(options: argparse.Namespace) -> Iterator[Result]:
+    yield from asyncio.run(run(options))
+
+
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=duration, default=300.0)
     parser.add_argument("--callers", type=int, default=4, help="processes that call (default: 4)")
@@ -56,8 +65,8 @@ def main() -> int:
         "--in-flight", type=int, default=1500, help="calls of each (default: 1500, over the limit)"
     )
     parser.add_argument("--size", type=int, default=1024, help="bytes of each request (default: 1024)")
-    return asyncio.run(run(parser.parse_args()))
+    record(measure(parser.parse_args()))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,6 +1,6 @@
 """Measures how long moving shards have no worker when members join, leave, drain and crash.
 
-python -m benchmarks.exclusive.changes --out DIR
+python -m benchmarks.exclusive.changes
 
 Everything is on this machine's loopback device.
 """
@@ -9,21 +9,18 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import json
 import random
 import signal
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable
-from dataclasses import asdict
+from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
-from benchmarks.exclusive.figures import write_changes
 from benchmarks.exclusive.intervals import handovers, overlaps
 from benchmarks.exclusive.record import JOB
 from benchmarks.exclusive.workers import MEMBER, Workers
+from benchmarks.output import Result, record, summarize_times
 from rapid.bench.addresses import free_addresses
-from rapid.bench.origin import origin
 from rapid.parsing import duration
 from rapid.runtime.clock import clock
 
@@ -84,8 +81,8 @@ def removal(workers: Workers, address: str, since: float) -> float:
     return min(at for at in times if at > since) - since
 
 
-async def measure(options: argparse.Namespace) -> dict[str, object]:
-    """Apply all changes, and return for each the periods in which an item had no worker."""
+async def measure(options: argparse.Namespace) -> tuple[dict[str, list[float]], float]:
+    """Apply all changes. Return the periods without a worker by kind of change, and the seconds with two."""
     rng = random.Random(options.seed)
     command = (*MEMBER, "--shards", str(options.shards), "--step", str(STEP))
     with tempfile.TemporaryDirectory() as data:
@@ -109,23 +106,27 @@ async def measure(options: argparse.Namespace) -> dict[str, object]:
             }
     moves = handovers(workers.reader.entries)
     ends = [since for _, since, _ in changes.made[1:]] + [ended]
-    return {
-        "changes": [
-            {
-                "kind": kind,
-                # a killed member worked until the kill
-                "idle": [begin - max(end, since) for begin, end in moves if since <= begin < until],
-                "removed": removed.get(since),
-            }
-            for (kind, since, _), until in zip(changes.made, ends, strict=True)
-        ],
-        "overlap": sum(overlaps(workers.reader.entries).values()),
-    }
+    periods: dict[str, list[float]] = {"planned": [], "kill, from the removal": []}
+    for (kind, since, _), until in zip(changes.made, ends, strict=True):
+        # a killed member worked until the kill
+        idle = [begin - max(end, since) for begin, end in moves if since <= begin < until]
+        periods.setdefault(kind, []).extend(idle)
+        if kind == "kill":
+            periods["kill, from the removal"] += [seconds - removed[since] for seconds in idle]
+        else:
+            periods["planned"] += idle
+    return periods, sum(overlaps(workers.reader.entries).values())
+
+
+def summarize(options: argparse.Namespace) -> Iterator[Result]:
+    periods, overlap = asyncio.run(measure(options))
+    for kind, times in periods.items():
+        values = summarize_times(times) | {"two_seconds": overlap}
+        yield Result("owner-changes", "rapid", options.members, values, kind)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--out", type=Path, default=Path("build/exclusive/changes"), metavar="DIR")
     parser.add_argument("--members", type=int, default=30)
     parser.add_argument("--voters", type=int, metavar="COUNT", help="how many members vote; all by default")
     parser.add_argument("--shards", type=int, default=90)
@@ -134,15 +135,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1, help="chooses the members")
     options = parser.parse_args()
     options.voters = options.members if options.voters is None else options.voters
-    results = {
-        "origin": asdict(origin("shared")),
-        "options": {name: value for name, value in vars(options).items() if name != "out"},
-        **asyncio.run(measure(options)),
-    }
-    options.out.mkdir(parents=True, exist_ok=True)
-    (options.out / "results.json").write_text(json.dumps(results))
-    for file in write_changes(results, options.out):
-        print(file)
+    record(summarize(options))
     return 0
 
 

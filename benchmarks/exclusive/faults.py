@@ -9,22 +9,21 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import json
 import signal
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import asdict
 from pathlib import Path
 
-from benchmarks.exclusive.figures import write_faults
+from benchmarks.applications.figures import Trace
+from benchmarks.exclusive.figures import plot_faults, summarize_fault
 from benchmarks.exclusive.intervals import intervals
 from benchmarks.exclusive.record import JOB
 from benchmarks.exclusive.workers import MEMBER, Workers
+from benchmarks.output import Result, record
 from rapid.agent.fleet import Fleet
 from rapid.bench.network import Host, Network, inbound, obstacle, outbound
-from rapid.bench.origin import origin
 from rapid.bench.peers import BUILT, build, named
 from rapid.bench.progress import Progress
 from rapid.parsing import duration
@@ -112,7 +111,7 @@ def sent(hosts: Sequence[Host]) -> int:
     return total
 
 
-async def measure(system: str, options: argparse.Namespace) -> dict[str, object]:
+async def measure(system: str, options: argparse.Namespace) -> Trace:
     """Count the packets without a fault, and then record the work during each fault."""
     async with AsyncExitStack() as stack:
         network = stack.enter_context(Network(options.members + 1))
@@ -155,6 +154,19 @@ async def measure(system: str, options: argparse.Namespace) -> dict[str, object]
     return {"system": system, "packets": packets, "faults": faults, "work": work}
 
 
+def measure_all(systems: Sequence[str], options: argparse.Namespace) -> Iterator[Result]:
+    """Run the systems at once, since timers decide the results, and plot the last run of each."""
+
+    async def measure_together() -> list[Trace]:
+        return await asyncio.gather(*(measure(system, options) for system in systems))
+
+    for _ in range(options.runs if systems else 0):
+        for run in (runs := asyncio.run(measure_together())):
+            for fault in FAULTS:
+                yield Result("exclusive", run["system"], options.members, summarize_fault(run, fault), fault)
+        plot_faults(runs, options.out)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--out", type=Path, default=Path("build/exclusive/faults"), metavar="DIR")
@@ -164,7 +176,7 @@ def main() -> int:
     parser.add_argument("--window", type=duration, default=5.0, metavar="SECONDS", help="to count packets")
     parser.add_argument("--stop", type=duration, default=10.0, metavar="SECONDS")
     parser.add_argument("--cut", type=duration, default=30.0, metavar="SECONDS")
-    parser.add_argument("--runs", type=int, default=1, help="they are added to those in DIR")
+    parser.add_argument("--runs", type=int, default=1)
     options = parser.parse_args()
     if (reason := obstacle()) is not None:
         print(f"no network to break: {reason}", file=sys.stderr)
@@ -173,26 +185,9 @@ def main() -> int:
     with Progress(1) as progress:
         missing = build([named("zookeeper")], progress) if "election" in systems else {}
     if missing:
+        print(f"missing: zookeeper: {missing['zookeeper']}", file=sys.stderr)
         systems.remove("election")
-    options.out.mkdir(parents=True, exist_ok=True)
-    file = options.out / "results.json"
-    runs = json.loads(file.read_text())["runs"] if file.exists() else []
-    for number in range(1, options.runs + 1):
-        for system in systems:
-            print(f"{system}, run {number}", flush=True)
-            runs.append(asyncio.run(measure(system, options)))
-    results = {
-        "origin": asdict(origin("namespaces")),
-        "options": {
-            name: value for name, value in vars(options).items() if name not in ("out", "systems", "runs")
-        },
-        "runs": runs,
-        "missing": [f"missing: {name}: {problem}" for name, problem in missing.items()],
-    }
-    file.write_text(json.dumps(results))
-    # read again, so that a new run has the form of a stored one
-    for written in write_faults(json.loads(file.read_text()), options.out):
-        print(written)
+    record(measure_all(systems, options))
     return 0
 
 

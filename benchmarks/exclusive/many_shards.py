@@ -5,9 +5,11 @@ from __future__ import annotations
 import argparse
 import asyncio
 import time
+from collections.abc import Iterator
 from contextlib import AsyncExitStack
 
 import rapid
+from benchmarks.output import Result, record
 from rapid.parsing import duration
 
 
@@ -57,21 +59,21 @@ async def measure(count: int, lease: float, *, state: bool) -> tuple[float, floa
         return start, move, first.stats["handoffs_failed"]
 
 
+def measure_all(options: argparse.Namespace) -> Iterator[Result]:
+    for count in options.counts:
+        start, move, lost = asyncio.run(measure(count, options.lease, state=options.state))
+        values = {"start_cpu_ms_each": 1000 * start / count, "move_cpu_ms_each": 1000 * move / count}
+        yield Result("many-shards", "rapid", count, values | {"states_lost": lost})
+
+
 def main() -> None:
-    """Print one line for each number of shards."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("counts", nargs="*", type=int, default=[10_000, 100_000], help="numbers of shards")
     parser.add_argument(
         "--lease", type=duration, default=20.0, help="seconds; a view must be handled within it"
     )
     parser.add_argument("--state", action="store_true", help="hand off a few bytes of state for each shard")
-    arguments = parser.parse_args()
-    for count in arguments.counts:
-        start, move, lost = asyncio.run(measure(count, arguments.lease, state=arguments.state))
-        print(
-            f"{count} shards: start {start:.2f} s ({1e6 * start / count:.0f} us each), "
-            f"move {move:.2f} s ({1e6 * move / count:.0f} us each) of processor time; {lost} states lost"
-        )
+    record(measure_all(parser.parse_args()))
 
 
 if __name__ == "__main__":

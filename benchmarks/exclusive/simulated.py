@@ -9,12 +9,11 @@ second one has the times without an owner when members join and leave, with 30 o
 from __future__ import annotations
 
 import argparse
-import statistics
 import sys
 from collections.abc import Iterator
 from random import Random
 
-from benchmarks.applications.figures import percentile
+from benchmarks.output import Result, record, summarize_times
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import LeaseMessage, Message
 from rapid.simulation import World
@@ -78,21 +77,21 @@ def moves(members: int, changes: int) -> Iterator[tuple[str, float]]:
         yield from ((kind, seconds) for seconds in idle.values() if seconds)
 
 
+def measure_all(options: argparse.Namespace) -> Iterator[Result]:
+    for members in options.members:
+        yield Result("lease-messages", "rapid", members, {"per_member_and_second": messages(members)})
+    found = list(moves(30, options.changes))
+    for kind in sorted({change for change, _ in found}):
+        times = summarize_times(seconds for change, seconds in found if change == kind)
+        yield Result("simulated-changes", "rapid", 30, times, kind)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--members", type=int, nargs="*", default=[5, 30, 100])
     parser.add_argument("--changes", type=int, default=100)
     options = parser.parse_args()
-    print("| members | messages about leases, each member and second |\n|---|---|")
-    for members in options.members:
-        print(f"| {members} | {messages(members):.2f} |", flush=True)
-    print("\n| change | items that moved | median, ms | 95th percentile, ms | longest, ms |")
-    print("|---|---|---|---|---|")
-    found = list(moves(30, options.changes))
-    for kind in sorted({change for change, _ in found}):
-        times = sorted(1000 * seconds for change, seconds in found if change == kind)
-        cells = (statistics.median(times), percentile(times, 95), times[-1])
-        print(f"| {kind} | {len(times)} | {' | '.join(f'{cell:.0f}' for cell in cells)} |")
+    record(measure_all(options))
     return 0
 
 

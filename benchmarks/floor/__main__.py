@@ -14,18 +14,18 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
+from benchmarks.output import Result, record
 from rapid.bench.meter import Moment, measure
-from rapid.bench.origin import origin
 from rapid.parsing import duration
 
 PROCESS = Path(__file__).with_name("process.py")
 SUBJECTS = 10
-PACES = ((2.0, 5.0), (10.0, 2.0))
+PACES = {"probes": (2.0, 5.0), "keepalive": (10.0, 2.0)}
 """Seconds between two probes of a subject, and of silence until gRPC pings. The first are a member's."""
 
 
-def costs(nodes: int, pace: tuple[float, float], settle: float, window: float) -> list[float]:
-    """Start the processes, connect them, and return the columns of the table."""
+def costs(nodes: int, pace: tuple[float, float], settle: float, window: float) -> dict[str, float]:
+    """Start the processes, connect them, and return their costs."""
     with ExitStack() as ending:
         began, processes, ports = time.time(), [], []
         for _ in range(nodes):
@@ -56,13 +56,13 @@ def costs(nodes: int, pace: tuple[float, float], settle: float, window: float) -
     assert first.traffic is not None
     assert last.traffic is not None
     seconds = nodes * (last.at - first.at)
-    return [
-        listening.at - began,
-        1e3 * _cpu(listening) / nodes,
-        100 * (_cpu(last) - _cpu(first)) / seconds,
-        (last.traffic.bytes - first.traffic.bytes) / seconds / 1e3,
-        median(usage.pss or 0 for usage in last.usage.values()) / 1e6,
-    ]
+    return {
+        "listen_seconds": listening.at - began,
+        "start_cpu_ms": 1e3 * _cpu(listening) / nodes,
+        "idle_cpu": 100 * (_cpu(last) - _cpu(first)) / seconds,
+        "idle_bytes": (last.traffic.bytes - first.traffic.bytes) / seconds,
+        "pss_mb": median(usage.pss or 0 for usage in last.usage.values()) / 1e6,
+    }
 
 
 def _cpu(moment: Moment) -> float:
@@ -77,17 +77,13 @@ def main() -> None:
     parser.add_argument("--settle", type=duration, default=4, metavar="SECONDS", help="time to connect (4)")
     parser.add_argument("--window", type=duration, default=10, metavar="SECONDS", help="time to measure (10)")
     options = parser.parse_args()
-    here = origin("shared")
-    print(f"{here.machine}; Python {here.python}; commit {here.code}\n")
-    found: dict[tuple[float, float], list[list[float]]] = {pace: [] for pace in PACES}
-    for _ in range(options.runs):
-        for pace in PACES:
-            found[pace].append(costs(options.nodes, pace, options.settle, options.window))
-    print("| probe, s | keepalive, s | all listen, s | start, CPU ms | idle, % of a core | kB/s | PSS, MB |")
-    print("|---" * 7 + "|")
-    for pace, runs in found.items():
-        row = (*pace, *map(median, zip(*runs, strict=True)))
-        print(f"| {' | '.join(f'{value:.3g}' for value in row)} |")
+    record(
+        Result(
+            "floor", "grpc", options.nodes, costs(options.nodes, pace, options.settle, options.window), name
+        )
+        for _ in range(options.runs)
+        for name, pace in PACES.items()
+    )
 
 
 if __name__ == "__main__":

@@ -12,23 +12,23 @@ import signal
 import sys
 import time
 from collections.abc import Sequence
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 
-from benchmarks.paper.documents import rewrite_pages, write_report
+from benchmarks.paper.documents import copy_plots, rewrite_pages, write_report
 from benchmarks.paper.execute import run_batch
 from benchmarks.paper.install import install
 from benchmarks.paper.plan import OURS, PARTS, PEERS, SMALL, Batch, Scale, Setup, plan_batches
-from benchmarks.paper.records import Conditions, is_done, read_records
-from benchmarks.paper.results import Results
+from benchmarks.paper.results import STEP, Results, is_done, read_runs
 from rapid.bench.checkout import ROOT
 from rapid.bench.hosts.testbed import survey
-from rapid.bench.origin import origin
+from rapid.bench.origin import Origin, origin
 from rapid.bench.peers import named
 from rapid.bench.progress import Progress
 from rapid.errors import RapidError
 
 PAGES = (ROOT / "docs" / "performance.md", ROOT / "README.md")
+_CONDITIONS = ("code", "machine", "python")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -37,7 +37,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     out = (options.out or ROOT / "build" / ("paper-small" if options.small else "paper")).absolute()
     try:
         if options.report or options.write_docs:
-            if not any(Results(out).records.values()):
+            if not Results.read(out).entries:
                 raise RapidError(f"{out} has no results; run 'make paper' first")
             return _write_docs(out) if options.write_docs else _report(out, [])
         return _run(options, out)
@@ -62,6 +62,7 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
     add("--runs", type=_parse_count, default=2, metavar="N", help="runs of each measurement (%(default)s)")
     add("--peers", type=_parse_peers, default=PEERS, metavar="NAME,...", help=f"or none ({','.join(PEERS)})")
     add("--minutes", type=_parse_count, metavar="N", help="skip the steps that would end after this time")
+    add("--pytorch", type=Path, metavar="PYTHON", help="an interpreter with PyTorch, for torchrun")
     add("--small", action="store_true", help="use tiny clusters, to see that everything works")
     add("--out", type=Path, metavar="DIR", help="for results and report (build/paper)")
     add("--again", action="store_true", help="discard the results of the chosen parts first")
@@ -69,9 +70,7 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
     only("--estimate", action="store_true", help="only print the remaining time of each part")
     only("--install", action="store_true", help="only install what the parts need")
     only("--report", action="store_true", help="only write the report")
-    only(
-        "--write-docs", action="store_true", help="only replace the tables of the performance page and README"
-    )
+    only("--write-docs", action="store_true", help="only replace the tables and plots of the docs")
     return parser.parse_args(arguments)
 
 
@@ -101,15 +100,13 @@ def _run(options: argparse.Namespace, out: Path) -> int:
     machines = survey(inventory) if inventory else here
     scale = Scale.fit(machines.cores, machines.memory)
     setup = Setup(out, SMALL if options.small else scale, options.peers, inventory, here.cores)
-    conditions = Conditions(
-        here.code, here.machine, here.python, inventory and str(inventory), repr(setup.scale)
-    )
+    setup = replace(setup, pytorch=options.pytorch)
     if options.estimate:
         _print_estimate(_plan(setup, options))
         return 0
     if not (options.again or options.install):
-        _require_same_conditions(out, options.parts, conditions)
-    missing = install(options.parts, options.peers)
+        _require_same_conditions(setup, options.parts, here)
+    missing = install(options.parts, options.peers, options.pytorch)
     for line in missing:
         print(f"missing: {line}", file=sys.stderr)
     if options.install:
@@ -123,7 +120,7 @@ def _run(options: argparse.Namespace, out: Path) -> int:
         signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
     signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        _run_batches(batches, out, conditions, options.minutes)
+        _run_batches(batches, setup, here, options.minutes)
     except KeyboardInterrupt:
         _report(out, missing)
         print("paper: interrupted; the same command continues", file=sys.stderr)
@@ -133,23 +130,22 @@ def _run(options: argparse.Namespace, out: Path) -> int:
 
 def _plan(setup: Setup, options: argparse.Namespace) -> list[Batch]:
     """Return the batches without the steps that are done."""
-    batches = []
+    batches, stored = [], {part: read_runs(setup.out / part) for part in options.parts if not options.again}
     for batch in plan_batches(setup, options.parts, options.runs):
-        steps = tuple(
-            step for step in batch.steps if options.again or not is_done(setup.out / batch.part, step)
-        )
+        steps = tuple(step for step in batch.steps if not is_done(stored.get(batch.part, []), step))
         if steps:
             batches.append(replace(batch, steps=steps))
     return batches
 
 
-def _require_same_conditions(out: Path, parts: Sequence[str], conditions: Conditions) -> None:
+def _require_same_conditions(setup: Setup, parts: Sequence[str], here: Origin) -> None:
     for part in parts:
-        for record in read_records(out / part):
-            for name, value in asdict(record.conditions).items():
-                if value != (now := getattr(conditions, name)):
+        for run in (run for run in read_runs(setup.out / part) if run.experiment == STEP):
+            pairs = {name: (getattr(run.origin, name), getattr(here, name)) for name in _CONDITIONS}
+            for name, (value, now) in (pairs | {"setup": (run.variant, setup.describe())}).items():
+                if value != now:
                     raise RapidError(
-                        f"{out / part} has results with the {name} {value}, but now it is {now};"
+                        f"{setup.out / part} has results with the {name} {value}, but now it is {now};"
                         " discard them with --again, or name another directory with --out"
                     )
 
@@ -162,7 +158,7 @@ def _print_estimate(batches: Sequence[Batch]) -> None:
         print(f"{name:<11}{value:5.1f} min", flush=True)
 
 
-def _run_batches(batches: Sequence[Batch], out: Path, conditions: Conditions, minutes: int | None) -> None:
+def _run_batches(batches: Sequence[Batch], setup: Setup, here: Origin, minutes: int | None) -> None:
     deadline = time.monotonic() + 60 * (minutes or math.inf)
     with Progress(len(batches)) as progress:
         for batch in batches:
@@ -173,19 +169,17 @@ def _run_batches(batches: Sequence[Batch], out: Path, conditions: Conditions, mi
             if began + batch.seconds > deadline:
                 progress.end(f"{title}: skipped, since it would end after {minutes} min")
                 continue
-            if (code := origin("own").code) != conditions.code:
-                raise RapidError(f"the code changed from {conditions.code} to {code} during the run")
-            problems = [each.problem for each in run_batch(batch, out, conditions, progress) if each.problem]
+            if (code := origin("own").code) != here.code:
+                raise RapidError(f"the code changed from {here.code} to {code} during the run")
+            problems = [problem for problem in run_batch(batch, setup, here, progress) if problem]
             outcome = f"failed: {problems[0]}" if problems else "done"
             progress.end(f"{title}: {outcome} ({time.monotonic() - began:.0f} s)")
 
 
 def _report(out: Path, missing: Sequence[str]) -> int:
-    results = Results(out)
-    file, refused = write_report(results, missing)
-    failed = [
-        f"{part}: {each.problem}" for part, found in results.records.items() for each in found if each.problem
-    ]
+    file, refused = write_report(out, missing)
+    steps = Results.read(out).list_steps()
+    failed = [f"{entry.part}: {entry.run.problem}" for entry in steps if entry.run.problem]
     for line in (*failed, *refused):
         print(f"paper: {line}", file=sys.stderr)
     print(file)
@@ -193,7 +187,8 @@ def _report(out: Path, missing: Sequence[str]) -> int:
 
 
 def _write_docs(out: Path) -> int:
-    kept = rewrite_pages(Results(out), PAGES)
+    kept = rewrite_pages(Results.read(out), PAGES)
+    copy_plots(out, ROOT / "docs" / "figures")
     print(*PAGES, sep="\n")
     if kept:
         print(f"paper: these tables have no results and are unchanged: {', '.join(kept)}", file=sys.stderr)

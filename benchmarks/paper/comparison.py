@@ -8,21 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from benchmarks.applications import figures as applications
-from benchmarks.paper.plan import OURS, VOTERS
-from benchmarks.paper.results import (
-    BOOTSTRAP,
-    CRASH,
-    VIEWS,
-    Results,
-    Runs,
-    computed,
-    exact_removals,
-    label,
-    measured,
-    simulated_source,
-)
-from benchmarks.paper.tables import NOTHING, Figure, Source, Table
+from benchmarks.paper.page import split, tabulate
+from benchmarks.paper.plan import OURS
+from benchmarks.paper.results import Results, label
+from benchmarks.paper.tables import Figure, Table
+from rapid.bench.tables import NOTHING
 from rapid.studies.spectrum import PAPER_BOUND
 
 Published = Mapping[int, Sequence[str]]
@@ -54,19 +44,18 @@ _CONFLICTS = {
 def compare(results: Results) -> Iterator[Table]:
     """Yield a table for each of the paper's figures."""
 
-    def table(title: str, published: Published, experiment: str, name: str, simulated: str = "") -> Table:
-        factor = 0.001 if name == "B/s" else 1.0
+    def table(title: str, published: Published, experiment: str, quantity: str, factor: float = 1) -> Table:
         return _side_by_side(
-            results, title, published, experiment, lambda runs: measured(runs, name, factor), simulated
+            results, title, published, experiment, lambda runs: runs.figure(quantity, factor)
         )
 
-    yield table("Bootstrap, s (figure 5)", _BOOTSTRAP, "bootstrap", BOOTSTRAP, "seconds")
-    yield table("Distinct cluster sizes seen (table 1)", _SIZES, "bootstrap", "distinct sizes", "sizes")
-    for title, published, name, simulated in (
-        ("View changes after a crash (figure 8)", _VIEWS, VIEWS, "views"),
-        ("Time until a crash is agreed, s (figure 8)", _CRASH, CRASH, "seconds"),
+    yield table("Bootstrap, s (figure 5)", _BOOTSTRAP, "bootstrap", "bootstrap_seconds")
+    yield table("Distinct cluster sizes seen (table 1)", _SIZES, "bootstrap", "bootstrap_sizes")
+    for title, published, quantity in (
+        ("View changes after a crash (figure 8)", _VIEWS, "crash_views"),
+        ("Time until a crash is agreed, s (figure 8)", _CRASH, "crash_seconds"),
     ):
-        crash = table(title, published, "crash", name, simulated)
+        crash = table(title, published, "crash", quantity)
         crash.method = "Ten members are killed; below 1,000 members, a tenth."
         yield crash
     for title, published, experiment in (
@@ -74,19 +63,19 @@ def compare(results: Results) -> Iterator[Table]:
         ("80 % inbound loss (figure 10, as in its caption)", _LOSS, "loss-in"),
         ("80 % outbound loss (figure 10, as in the text)", _LOSS, "loss-out"),
     ):
-        fault = _side_by_side(results, title, published, experiment, exact_removals, "exact")
+        fault = _side_by_side(results, title, published, experiment, Results.count_exact)
         fault.method = (
             "Cells count the runs that removed exactly the faulty members, with the time. Measured runs have"
             " one faulty member, the others 1 %. On one machine, others' CPU includes concurrent runs."
         )
         yield fault
-    traffic = table("Traffic sent per process, kB/s (table 2)", _TRAFFIC, "idle", "B/s")
+    traffic = table("Traffic sent per process, kB/s (table 2)", _TRAFFIC, "idle", "idle_bytes", 0.001)
     traffic.method = (
         "The paper gives the mean over a run with a crash. Measured values are idle, count IP headers, and"
         " include the share of ZooKeeper's server."
     )
     yield traffic
-    yield table("Memory per process, MB of RSS", _MEMORY, "idle", "RSS, MB per member")
+    yield table("Memory per process, MB of RSS", _MEMORY, "idle", "rss_mb")
     yield _conflicts(results)
     yield _spectrum(results)
     yield _datastore(results)
@@ -94,55 +83,33 @@ def compare(results: Results) -> Iterator[Table]:
 
 
 def _side_by_side(
-    results: Results,
-    title: str,
-    published: Published,
-    experiment: str,
-    measure: Callable[[Runs], Figure],
-    simulated: str,
+    results: Results, title: str, published: Published, experiment: str, measure: Callable[[Results], Figure]
 ) -> Table:
-    """Return a row for each size and source. ``simulated`` names the value of the simulations, if any."""
-    systems = list(dict.fromkeys([*_SYSTEMS, *results.peers()]))
-    rows: dict[tuple[int, str], list[str | Figure]] = {
-        (nodes, "paper"): list(values) for nodes, values in published.items()
+    """Return a row for each size and source."""
+    sources = {
+        "measured": results.of("plain", "peers", "larger", "faults"),
+        "simulated": results.of("simulated"),
     }
-    for nodes in results.sizes(experiment):
-        rows[nodes, "measured"] = [measure(results.select(experiment, system, nodes)) for system in systems]
-    for record in results.succeeded("simulated", f"{experiment}-") if simulated else ():
-        found = record.parse()
-        row = rows.setdefault((found["nodes"], "simulated"), [NOTHING] * len(VOTERS))
-        source = simulated_source("simulated", record)
-        row[VOTERS.index(found["voters"])] = _simulated(found["values"], simulated, source)
+    systems = list(dict.fromkeys([*_SYSTEMS, *sources["measured"].list_systems()]))
+    rows: dict[tuple[int, str], Sequence[str | Figure]] = {(n, "paper"): row for n, row in published.items()}
+    for source, runs in sources.items():
+        for nodes in runs.where(experiment=experiment).distinct("nodes"):
+            alike = runs.where(experiment=experiment, nodes=nodes)
+            rows[nodes, source] = [measure(alike.where(system=system)) for system in systems]
     table = Table(title, ["members", "source", *map(label, systems)])
     for (nodes, kind), cells in sorted(rows.items(), key=lambda row: (row[0][0], row[0][1] != "paper")):
         table.rows.append([f"{nodes:,}", kind, *cells, *[NOTHING] * (len(systems) - len(cells))])
     return table
 
 
-def _simulated(values: Mapping[str, float], name: str, source: Source) -> Figure:
-    if name != "exact":
-        return Figure([values[name]], [source])
-    if values["exact"]:
-        return Figure([values["seconds"]], [source], "1 of 1, {} s")
-    return Figure([], [source], "0 of 1")
-
-
 def _conflicts(results: Results) -> Table:
     header = ["H", "members", "source", *(f"F = {failed}" for failed in _FAILED)]
     table = Table("Members with a conflicting proposal, % (figure 11)", header, method="K = 10 and L = 4.")
-    rates: dict[tuple[int, int], Figure] = {}
-    nodes = 0
-    for record in results.succeeded("studies", "conflicts"):
-        found = record.parse()
-        nodes = found["parameters"]["nodes"]
-        for row in found["rows"]:
-            rates[row["h"], row["failed"]] = Figure(
-                [100 * row["rate"]], [simulated_source("studies", record)]
-            )
+    runs = results.where(experiment="conflicts")
     for h, published in _CONFLICTS.items():
         table.rows.append([str(h), "1,000", "paper", *published])
-        if rates:
-            cells = [rates.get((h, failed), Figure()) for failed in _FAILED]
+        for nodes in runs.distinct("nodes"):
+            cells = (runs.where(variant=f"{h=} l=4 {failed=}").figure("rate", 100) for failed in _FAILED)
             table.rows.append([str(h), f"{nodes:,}", "simulated", *cells])
     return table
 
@@ -150,43 +117,31 @@ def _conflicts(results: Results) -> Table:
 def _spectrum(results: Results) -> Table:
     table = Table("Expansion of the observer graph (section 8)", ["source", "mean λ/2K", "largest"])
     table.rows.append(["paper", NOTHING, f"below {PAPER_BOUND}"])
-    for record in results.succeeded("studies", "spectrum"):
-        (row,) = record.parse()["rows"]
-        sources = [simulated_source("studies", record)]
-        cells = [Figure([], sources, f"{row[name]:.3f}") for name in ("mean", "most")]
-        table.rows.append([f"simulated, {row['clusters']} clusters of {row['nodes']:,}", *cells])
+    for entry in results.where(experiment="spectrum").entries:
+        cells = [Figure([], [entry], f"{entry.values[name]:.3f}") for name in ("mean", "most")]
+        table.rows.append(
+            [f"simulated, {entry.values['clusters']:g} clusters of {entry.run.nodes:,}", *cells]
+        )
     return table
 
 
 def _datastore(results: Results) -> Table:
-    def kept(run: applications.Results) -> float:
-        before = applications.rate(run, run["begun"], run["struck"])
-        return 100 * applications.rate(run, run["struck"], run["ended"]) / before
-
-    table = Table(
-        "A transaction platform with a black hole between its serialiser and one server",
-        ["system", "source", "throughput, % of before", "changes of serialiser"],
-        [["Rapid", "paper", "100", "0"], ["gossip failure detector", "paper", "68", NOTHING]],
-    )
-    for system, runs in results.applications("datastore").items():
-        table.rows.append([system, "measured", computed(runs, kept), computed(runs, applications.changes)])
+    title = "A transaction platform with a black hole between its serialiser and one server"
+    columns = {"throughput, % of before": "kept_percent", "changes of serialiser": "serialiser_changes"}
+    table = tabulate(title, "system", split(results.where(experiment="datastore"), "{system}"), columns)
+    table.rows[:0] = [["Rapid (paper)", "100", "0"], ["gossip failure detector (paper)", "68", NOTHING]]
     return table
 
 
 def _discovery(results: Results) -> Table:
-    columns: dict[str, Callable[[applications.Results], float]] = {
-        "reloads": lambda run: sum(at >= run["struck"] for at, _ in run["reloads"]),
-        "last reload, s": applications.last_reload,
-        "failed requests": lambda run: sum(status != 200 for _, _, status in run["done"]),
-        "99th percentile after the failure, ms": lambda run: applications.percentile(
-            applications.latencies(run, run["struck"], run["ended"]), 99
-        ),
+    title = "Service discovery with nginx, when a fifth of the backends fail (figure 13)"
+    columns = {
+        "reloads": "reloads",
+        "last reload, s": "last_reload_seconds",
+        "failed requests": "failed_requests",
+        "99th percentile after the failure, ms": "p99_after_ms",
     }
-    table = Table(
-        "Service discovery with nginx, when a fifth of the backends fail (figure 13)",
-        ["system", "source", *columns],
-        [["Rapid", "paper", "1", *[NOTHING] * 3], ["Serf", "paper", "several", NOTHING, NOTHING, "spikes"]],
-    )
-    for system, runs in results.applications("discovery").items():
-        table.rows.append([label(system), "measured", *(computed(runs, each) for each in columns.values())])
+    table = tabulate(title, "system", split(results.where(experiment="discovery"), "{system}"), columns)
+    table.rows.insert(0, ["Rapid (paper)", "1", NOTHING, NOTHING, NOTHING])
+    table.rows.insert(1, ["Serf (paper)", "several", NOTHING, NOTHING, "spikes"])
     return table

@@ -1,16 +1,19 @@
-"""Writes the report, and replaces the marked tables in the docs."""
+"""Writes the report, and replaces the marked tables and the plots in the docs."""
 
 from __future__ import annotations
 
 import re
-import shlex
+import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from benchmarks.paper import comparison, page
-from benchmarks.paper.results import Results
+from benchmarks.paper.results import STEP, Results
 from benchmarks.paper.tables import MixedOrigins, Table
+from rapid.bench import report
+from rapid.bench.sections import sections
 from rapid.bench.store import OK
+from rapid.bench.tables import format_markdown
 
 MARKED = re.compile(r"(?ms)^<!-- figures: (?P<name>\S+) -->\n(?P<content>.*?)^<!-- end -->$")
 """A table of a page that ``--write-docs`` replaces. The name ``machine`` marks the origin of all tables."""
@@ -27,14 +30,14 @@ cent, distrust times.
 """
 
 
-def write_report(results: Results, missing: Sequence[str] = ()) -> tuple[Path, list[str]]:
+def write_report(out: Path, missing: Sequence[str] = ()) -> tuple[Path, list[str]]:
     """Write ``report.md``. Return its path, and the reason for each table that was refused."""
-    refused: list[str] = []
+    results, refused = Results.read(out), list[str]()
 
     def section(table: Table) -> str:
         try:
             body = table.format(with_ranges=True) if table.rows else ""
-            note = table.caption() if table.sources() else "No results yet."
+            note = table.caption() if table.entries() else "No results yet."
         except MixedOrigins as problem:
             refused.append(str(problem))
             body, note = "", f"Refused: {problem}."
@@ -45,26 +48,36 @@ def write_report(results: Results, missing: Sequence[str] = ()) -> tuple[Path, l
         parts += ["## Problems\n", "".join(f"- {line}\n" for line in problems)]
     parts += ["## The paper\n", *map(section, comparison.compare(results))]
     parts += ["## The performance page\n", *(section(build(results)) for build in page.TABLES.values())]
-    parts += ["## Commands\n", "```", *_list_commands(results), "```\n"]
-    file = results.out / "report.md"
+    parts.append("## The figures in its text\n")
+    for each in sections(results.of("details", "studies"), compare_commits=False):
+        if (name := each.conditions.experiment) != STEP:
+            parts.append(f"### {name}\n\n{format_markdown(*report.table(each))}\n\n{each.conditions}\n")
+    steps = [entry.run for entry in results.list_steps()]
+    commands = (f"python {run.origin.command}  # {run.measurements['seconds']:.0f} s" for run in steps)
+    parts += ["## Commands\n", "```", *commands, "```\n"]
+    file = out / "report.md"
     file.write_text("\n".join(parts), encoding="utf-8")
     return file, refused
 
 
 def list_problems(results: Results) -> Iterator[str]:
     """Yield a line for each step that failed, and for each run that has no result."""
-    for part, records in results.records.items():
-        yield from (f"{part}, {record.name}: {record.problem}" for record in records if record.problem)
-    for part, run in results.runs:
+    runs = [entry for entry in results.entries if entry.run.experiment != STEP]
+    for part, run, *_ in (*results.list_steps(), *runs):
         if run.outcome != OK:
-            reason = " ".join((run.problem or "").split())
-            yield f"{part}, {run.system}: {run.outcome}: {reason}" + f" ({run.experiment})" * run.counts
+            reason, case = " ".join((run.problem or "").split()), run.variant or run.experiment
+            is_run = run.counts and run.experiment != STEP
+            yield f"{part}, {run.system}: {run.outcome}: {reason}" + f" ({case})" * is_run
 
 
-def _list_commands(results: Results) -> Iterator[str]:
-    for records in results.records.values():
-        for record in records:
-            yield f"python {shlex.join(record.command[1:])}  # {record.seconds:.0f} s"
+def copy_plots(out: Path, figures: Path) -> None:
+    """Replace the plots of the docs with those that the parts have drawn."""
+    for drawn, name in (
+        ("exclusive/figure.svg", "exclusive.svg"),
+        ("studies/conflicts.svg", "conflicts.svg"),
+    ):
+        if (out / drawn).exists():
+            shutil.copy(out / drawn, figures / name)
 
 
 def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:
@@ -73,7 +86,7 @@ def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:
     Raises MixedOrigins before any page is changed.
     """
     tables = {name: build(results) for name, build in page.TABLES.items()}
-    tables = {name: table for name, table in tables.items() if table.sources()}
+    tables = {name: table for name, table in tables.items() if table.entries()}
     stated = next((table.origin() for table in tables.values()), None)
     contents = {
         name: table.format(with_ranges=False) + f"\n\n{table.caption(stated)}" * (name != "headline")

@@ -1,22 +1,25 @@
-"""Runs the steps as processes, and records each with the share of the CPU that other programs took."""
+"""Runs the steps as processes, and stores a run for each beside the runs that it has stored."""
 
 from __future__ import annotations
 
 import asyncio
 import os
-import shutil
+import shlex
 import time
-from asyncio.subprocess import DEVNULL, PIPE
+from asyncio.subprocess import DEVNULL
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
-from benchmarks.paper.plan import Batch, Step
-from benchmarks.paper.records import Conditions, Record, has_outcomes, write_record
+from benchmarks.output import DB
+from benchmarks.paper.plan import RESULTS, Batch, Setup, Step
+from benchmarks.paper.results import STEP, has_outcomes, read_runs
 from rapid.bench.checkout import ROOT
-from rapid.bench.meter import machine_busy
+from rapid.bench.origin import Origin
 from rapid.bench.progress import Progress
+from rapid.bench.store import FAILED, MISSING, OK, Plan, Store
 
-_PATIENCE = 10
+_TIMEOUT_FACTOR = 10
 """A step is ended after this many times its estimate, plus ``_SETUP`` seconds."""
 _SETUP = 600.0
 _GRACE = 60.0
@@ -24,27 +27,26 @@ _GRACE = 60.0
 _PROGRESS_INTERVAL = 10.0
 
 
-def run_batch(batch: Batch, out: Path, conditions: Conditions, progress: Progress) -> list[Record]:
-    """Run the steps of a batch and return their records. Ctrl-C ends the steps that are running."""
-    folder = out / batch.part
+def run_batch(batch: Batch, setup: Setup, here: Origin, progress: Progress) -> list[str | None]:
+    """Run the steps of a batch and return the problem of each. Ctrl-C ends the steps that are running."""
+    folder, began = setup.out / batch.part, time.monotonic()
     folder.mkdir(parents=True, exist_ok=True)
-    began, foreign = time.monotonic(), _foreign_cpu()
 
-    async def run_step(step: Step, slots: asyncio.Semaphore) -> Record:
+    async def run_step(step: Step, slots: asyncio.Semaphore) -> str | None:
         async with slots:
-            started = time.monotonic()
-            # some benchmarks add to the results that an interrupted attempt has left
-            shutil.rmtree(folder / step.name, ignore_errors=True)
-            output, problem = await _run_command(step, folder / f"{step.name}.log")
-        if step.runs and has_outcomes(folder, step):
+            started = time.time()
+            problem = await _run_command(step, folder / f"{step.name}.log")
+        if step.runs and has_outcomes(read_runs(folder), step, OK, FAILED, MISSING):
             problem = None  # a failed run is a result, and the report shows it
-        now = time.monotonic()
-        others = max(0.0, 100 * (_foreign_cpu() - foreign) / (now - began) / (os.cpu_count() or 1))
-        record = Record(step.name, list(step.command), conditions, now - started, others, output, problem)
-        write_record(folder, record)
-        return record
+        with Store(folder / RESULTS) as store:
+            session = store.session(replace(here, begun=started, command=shlex.join(step.command[1:])))
+            run = store.begin(session, Plan(STEP, step.name, "", 0, 1, variant=setup.describe()))
+            store.end(
+                run, FAILED if problem else OK, problem, measurements={"seconds": time.time() - started}
+            )
+        return problem
 
-    async def run_all() -> list[Record]:
+    async def run_all() -> list[str | None]:
         slots = asyncio.Semaphore(batch.jobs)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(run_step(step, slots)) for step in batch.steps]
@@ -55,33 +57,34 @@ def run_batch(batch: Batch, out: Path, conditions: Conditions, progress: Progres
     return asyncio.run(run_all())
 
 
-def _foreign_cpu() -> float:
-    """Return the machine's CPU seconds without those of this process and its descendants that have ended."""
-    return machine_busy() - sum(os.times()[:4])
-
-
-async def _run_command(step: Step, log: Path) -> tuple[str, str | None]:
-    """Return the command's standard output, and the reason if it failed."""
-    timeout = _PATIENCE * step.seconds + _SETUP
-    with log.open("wb") as errors:
+async def _run_command(step: Step, log: Path) -> str | None:
+    """Return the reason if the command failed."""
+    timeout = _TIMEOUT_FACTOR * step.seconds + _SETUP
+    environment = os.environ | {DB: str(log.with_name(RESULTS))}
+    with log.open("wb") as file:
         # in its own session, so that it receives one signal, from this process
         process = await asyncio.create_subprocess_exec(
-            *step.command, stdin=DEVNULL, stdout=PIPE, stderr=errors, cwd=ROOT, start_new_session=True
+            *step.command,
+            stdin=DEVNULL,
+            stdout=file,
+            stderr=file,
+            cwd=ROOT,
+            env=environment,
+            start_new_session=True,
         )
-    reading = asyncio.create_task(process.communicate())
+    ending = asyncio.create_task(process.wait())
     try:
-        if (await asyncio.wait([reading], timeout=timeout))[1]:
-            return "", f"timed out after {timeout:.0f} s; see {log}"
+        if (await asyncio.wait([ending], timeout=timeout))[1]:
+            return f"timed out after {timeout:.0f} s; see {log}"
     finally:
-        if not reading.done():
+        if not ending.done():
             with suppress(ProcessLookupError):
                 process.terminate()
-                await asyncio.wait([reading], timeout=_GRACE)
+                await asyncio.wait([ending], timeout=_GRACE)
                 process.kill()
-    output = reading.result()[0].decode(errors="replace")
     if process.returncode == 0:
-        return output, None
-    return output, f"exit status {process.returncode}: {_read_last_line(log)}; see {log}"
+        return None
+    return f"exit status {process.returncode}: {_read_last_line(log)}; see {log}"
 
 
 def _read_last_line(log: Path) -> str:

@@ -5,7 +5,10 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator, Sequence
+from importlib.util import find_spec
+from pathlib import Path
 
 from benchmarks.paper.plan import CALLS_PYTHON, OURS
 from rapid.bench.checkout import PEER_SOURCES, ROOT
@@ -15,21 +18,30 @@ from rapid.bench.progress import Progress
 _NETWORKS = {"ip": "iproute2", "nft": "nftables"}
 _PROGRAMS = {
     "faults": _NETWORKS,
+    "noise": _NETWORKS,
+    "torchrun": _NETWORKS,
+    "publish": {"redis-server": "redis-server"},
     "datastore": _NETWORKS,
     "exclusive": _NETWORKS,
     "discovery": {"nginx": "nginx-light"},
 }
 """The Debian package of each program, by part."""
-_WITH_PEERS = {"peers", "larger", "faults", "cold", "calls", "discovery", "exclusive"}
+_MODULES = {"publish": "redis", "locks": "kazoo"}
+_WITH_PEERS = {"peers", "larger", "faults", "noise", "cold", "calls", "locks", "discovery", "exclusive"}
 
 
-def install(parts: Sequence[str], peers: Sequence[str]) -> list[str]:
+def install(parts: Sequence[str], peers: Sequence[str], pytorch: Path | None = None) -> list[str]:
     """Install programs and build peers. Return a line for each that is missing."""
     programs = {name: package for part in parts for name, package in _PROGRAMS.get(part, {}).items()}
     peers = peers if _WITH_PEERS & set(parts) else ()
     if "memberlist" in peers:
         programs["go"] = "golang-go"
     problems = list(_install_programs(programs))
+    for module in (module for part, module in _MODULES.items() if part in parts and not find_spec(module)):
+        if problem := _run([sys.executable, "-m", "pip", "--disable-pip-version-check", "install", module]):
+            problems.append(f"{module}: {problem}")
+    if "torchrun" in parts and not (pytorch and pytorch.exists()):
+        problems.append("PyTorch: not installed; 'make torchrun' installs it")
     wanted = [named(name) for name in (OURS[0], *peers)]
     with Progress(len(wanted)) as progress:
         missing = build(wanted, progress)

@@ -2,220 +2,248 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from functools import partial
+from statistics import median
 
-from benchmarks.applications.figures import percentile
-from benchmarks.exclusive.figures import NAMES, during, without_worker
-from benchmarks.exclusive.intervals import overlap
-from benchmarks.paper.plan import OURS, VOTERS
-from benchmarks.paper.records import Record
-from benchmarks.paper.results import (
-    BOOTSTRAP,
-    CRASH,
-    VIEWS,
-    Results,
-    computed,
-    exact_removals,
-    label,
-    measured,
-    measured_source,
-    simulated_source,
-)
-from benchmarks.paper.tables import Figure, Source, Table
-from rapid.bench.store import OK
+from benchmarks.exclusive.figures import NAMES
+from benchmarks.paper.plan import OURS, RELEASES, VOTERS
+from benchmarks.paper.results import Results, label
+from benchmarks.paper.tables import Figure, Table
+from benchmarks.torchrun.scenarios import SCENARIOS
 
 _PLAIN = {
-    "bootstrap, s": ("bootstrap", BOOTSTRAP, 1.0),
-    "crash, s": ("crash", CRASH, 1.0),
-    "its view changes": ("crash", VIEWS, 1.0),
-    "idle member: % of a core": ("idle", "CPU, % of a core", 1.0),
-    "kB/s": ("idle", "B/s", 0.001),
-    "PSS, MB": ("idle", "PSS, MB per member", 1.0),
+    "bootstrap, s": ("bootstrap", "bootstrap_seconds", 1.0),
+    "crash, s": ("crash", "crash_seconds", 1.0),
+    "its view changes": ("crash", "crash_views", 1.0),
+    "idle member: % of a core": ("idle", "idle_cpu", 1.0),
+    "kB/s": ("idle", "idle_bytes", 0.001),
+    "PSS, MB": ("idle", "pss_mb", 1.0),
 }
+_COMPARED = (
+    ("bootstrap of {}, s", "bootstrap", "bootstrap_seconds", 1.0),
+    ("cold bootstrap of {}, s", "bootstrap-cold", "bootstrap_seconds", 1.0),
+    ("start of a process, CPU ms", "bootstrap", "start_cpu_ms", 1.0),
+    ("a tenth of {} killed, s", "crash", "crash_seconds", 1.0),
+    ("its view changes", "crash", "crash_views", 1.0),
+    ("a tenth of {} frozen, s", "freeze", "crash_seconds", 1.0),
+    ("one restart among {}, s", "churn", "restart_seconds", 1.0),
+    ("idle member: % of a core", "idle", "idle_cpu", 1.0),
+    ("idle member: kB/s", "idle", "idle_bytes", 0.001),
+    ("idle member: PSS, MB", "idle", "pss_mb", 1.0),
+)
 _FAULTS = {
     "loss-in": "80 % inbound loss",
     "loss-out": "80 % outbound loss",
     "flipflop-in": "inbound flip-flop",
     "flipflop-out": "outbound flip-flop",
 }
-_CALLERS = {"rapid": "`block.call`", "grpc": "a bare `grpc.aio` unary call", "casty": "casty"}
+_CALLERS = {"rapid": "`block.call`", "grpc": "a bare `grpc.aio` unary call"}
 
 
-def _plain_cells(results: Results, system: str, nodes: int) -> list[Figure]:
-    return [
-        measured(results.select(experiment, system, nodes), name, factor)
-        for experiment, name, factor in _PLAIN.values()
-    ]
+def tabulate(title: str, first: str, rows: Mapping[str, Results], columns: Mapping[str, str]) -> Table:
+    """Return a table with a row for each selection, and a column for each quantity."""
+    table = Table(title, [first, *columns])
+    table.rows = [[name, *map(runs.figure, columns.values())] for name, runs in rows.items()]
+    return table
+
+
+def split(results: Results, name: str) -> dict[str, Results]:
+    """Group the runs by a name, which may have their ``{system}``, ``{nodes}`` and ``{variant}``."""
+    groups: dict[str, Results] = {}
+    for entry in results.entries:
+        key = name.format(system=label(entry.run.system), nodes=entry.run.nodes, variant=entry.run.variant)
+        groups[key] = Results([*groups.get(key, Results([])).entries, entry])
+    return groups
+
+
+def _plain_cells(results: Results) -> list[Figure]:
+    return [results.where(experiment=name).figure(what, factor) for name, what, factor in _PLAIN.values()]
 
 
 def headline(results: Results) -> Table:
     """Return the README's table, which repeats figures from the first column of :func:`peers`."""
-    table = Table("Headline figures", ["quantity", "result"])
-    for nodes in results.sizes("bootstrap", "plain"):
-        cells = _plain_cells(results, OURS[0], nodes)
+    table, ours = Table("Headline figures", ["quantity", "result"]), results.of("plain").where(system=OURS[0])
+    for nodes in ours.where(experiment="bootstrap").distinct("nodes"):
+        cells = _plain_cells(ours.where(nodes=nodes))
         bootstrap, crash, views, cpu, traffic, memory = (cell.format(with_range=False) for cell in cells)
         texts = {
             f"forming a cluster of {nodes}": f"{bootstrap} s",
             "agreeing that a tenth were killed": f"{crash} s, {views} view change{'s' * (views != '1')}",
             "an idle member": f"{cpu} % of a core, {traffic} kB/s, {memory} MB",
         }
-        sources = [source for cell in cells for source in cell.sources]
-        table.rows += [[quantity, Figure([], sources, text)] for quantity, text in texts.items()]
+        entries = [entry for cell in cells for entry in cell.entries]
+        table.rows += [[quantity, Figure([], entries, text)] for quantity, text in texts.items()]
     return table
 
 
 def larger(results: Results) -> Table:
     """Return this library's figures at the sizes above that of :func:`peers`."""
-    table = Table("Larger clusters", ["members", *_PLAIN])
-    for nodes in results.sizes("bootstrap", "larger"):
+    table, runs = Table("Larger clusters", ["members", *_PLAIN]), results.of("larger")
+    for nodes in runs.where(experiment="bootstrap").distinct("nodes"):
         for system, voting in zip(OURS, ("", ", five voters"), strict=True):
-            table.rows.append([f"{nodes:,}{voting}", *_plain_cells(results, system, nodes)])
+            table.rows.append([f"{nodes:,}{voting}", *_plain_cells(runs.where(system=system, nodes=nodes))])
+    return table
+
+
+def _compare(title: str, results: Results, systems: list[str]) -> Table:
+    table = Table(title, ["experiment", *map(label, systems)])
+    for name, experiment, quantity, factor in _COMPARED:
+        runs = results.where(experiment=experiment)
+        # cells ignore the size, because a run that never reached this phase has the size of an earlier one
+        for nodes in runs.distinct("nodes")[:1]:
+            cells = (runs.where(system=system).figure(quantity, factor) for system in systems)
+            table.rows.append([name.format(nodes), *cells])
     return table
 
 
 def peers(results: Results) -> Table:
     """Return all systems side by side."""
-    systems = [*OURS, *results.peers()]
-    table = Table("A plain program and other systems", ["experiment", *map(label, systems)])
-    for title, experiment, name, factor in (
-        ("bootstrap of {}, s", "bootstrap", BOOTSTRAP, 1.0),
-        ("cold bootstrap of {}, s", "bootstrap-cold", BOOTSTRAP, 1.0),
-        ("start of a process, CPU ms", "bootstrap", "CPU ms of a start", 1.0),
-        ("a tenth of {} killed, s", "crash", CRASH, 1.0),
-        ("its view changes", "crash", VIEWS, 1.0),
-        ("a tenth of {} frozen, s", "freeze", CRASH, 1.0),
-        ("one restart among {}, s", "churn", "seconds per restart", 1.0),
-        ("idle member: % of a core", "idle", "CPU, % of a core", 1.0),
-        ("idle member: kB/s", "idle", "B/s", 0.001),
-        ("idle member: PSS, MB", "idle", "PSS, MB per member", 1.0),
-    ):
-        for nodes in results.sizes(experiment, "plain", "peers", "cold"):
-            # a run that never reached this phase has the size of an earlier one
-            runs = [
-                [each for each in results.select(experiment, system) if each[0] != "larger"]
-                for system in systems
-            ]
-            table.rows.append([title.format(nodes), *(measured(each, name, factor) for each in runs)])
+    runs = results.of("plain", "peers", "cold")
+    return _compare("A plain program and other systems", runs, runs.list_systems())
+
+
+def releases(results: Results) -> Table:
+    """Return this version beside the releases, with its median divided by that of the last release."""
+    table = _compare("Against the releases", results.of("releases"), [OURS[0], *RELEASES])
+    table.header = [*table.header, f"ratio to {label(RELEASES[0])}"]
+    for row in table.rows:
+        ours, last = (median(cell.values or [0]) for cell in row[1:3] if isinstance(cell, Figure))
+        row.append(f"{ours / last:.2f}" if ours and last else Figure())
+    return table
+
+
+def bootstrap(results: Results) -> Table:
+    """Return the bootstrap at several sizes, for this version, the releases and kinship."""
+    runs = results.of("bootstrap").where(experiment="bootstrap")
+    systems = split(runs, "{system}")
+    table = Table("Bootstrap, s", ["members", *systems])
+    for nodes in runs.distinct("nodes"):
+        cells = (each.where(nodes=nodes).figure("bootstrap_seconds") for each in systems.values())
+        table.rows.append([str(nodes), *cells])
     return table
 
 
 def faults(results: Results) -> Table:
     """Return each system's reaction to faulty links."""
-    systems = [*OURS, *results.peers()]
-    method = "On one machine all systems run at once, which counts as others' CPU."
-    table = Table("Faulty links", ["fault", *map(label, systems)], method=method)
-    for experiment, title in _FAULTS.items():
-        if any(run.outcome == OK for _, run in results.select(experiment)):
-            table.rows.append(
-                [title, *(exact_removals(results.select(experiment, each)) for each in systems)]
-            )
+    runs, method = (
+        results.of("faults"),
+        "On one machine all systems run at once, which counts as others' CPU.",
+    )
+    table = Table("Faulty links", ["fault", *map(label, runs.list_systems())], method=method)
+    for name in (name for name in _FAULTS if name in runs.distinct("experiment")):
+        cells = (runs.where(experiment=name, system=system).count_exact() for system in runs.list_systems())
+        table.rows.append([_FAULTS[name], *cells])
     return table
+
+
+def noise(results: Results) -> Table:
+    """Return how many healthy members each system removes when all links lose packets."""
+    rows = {
+        f"{percent} %, {system}": runs
+        for percent in (20, 30)
+        for system, runs in split(results.where(experiment=f"noise-{percent}"), "{system}").items()
+    }
+    columns = {"members removed": "healthy_removed", "whole after the repair, s": "repair_seconds"}
+    return tabulate("Loss on every link", "loss, system", rows, columns)
 
 
 def exclusive(results: Results) -> Table:
     """Return the seconds without an owner, and in bold with two, after each fault."""
     kinds = {"restart": "restart", "kill": "kill", "stop": "stop", "cut": "cut-off"}
-    table = Table("Exclusive work", ["", *kinds.values()])
-    found = results.applications("exclusive")
-    for system in (system for system in NAMES if system in found):
-        cells = []
-        for fault in kinds:
-            nobody = computed(found[system], partial(without_worker, fault=fault))
-            two = Figure([overlap(during(run, fault)) for _, run in found[system]])
+    table, runs = Table("Exclusive work", ["", *kinds.values()]), results.where(experiment="exclusive")
+    for system in runs.distinct("system"):
+        table.rows.append([NAMES[system]])
+        for each in (runs.where(system=system, variant=fault) for fault in kinds):
+            two = each.figure("two_seconds")
             bold = f", **{two.format(with_range=False)}**" if any(two.values) else ""
-            cells.append(replace(nobody, template=f"{{}}{bold}"))
-        table.rows.append([NAMES[system], *cells])
+            table.rows[-1].append(replace(each.figure("nobody_seconds"), template=f"{{}}{bold}"))
     return table
 
 
 def calls(results: Results) -> Table:
     """Return the latency and throughput of calls."""
-    table = Table("Calls", ["", "median latency, ms", "calls per second, 64 in flight"])
-    rounds: dict[str, list[tuple[Source, dict[str, float]]]] = {}
-    for record in results.succeeded("calls"):
-        found = record.parse()
-        machine = f"{record.conditions.machine}, CPython {found['python']}"
-        source = replace(measured_source("calls", record), machine=machine)
-        for system, reports in found["rounds"].items():
-            rounds.setdefault(system, []).extend((source, report) for report in reports)
-    for system in (system for system in _CALLERS if system in rounds):
-        latency = computed(rounds[system], lambda report: report["median"] / 1000)
-        rate = computed(rounds[system], lambda report: round(report["throughput"], -1))
-        table.rows.append([_CALLERS[system], latency, rate])
-    return table
+    found = split(results.where(experiment="calls"), "{system}")
+    rows = {_CALLERS.get(system, system): runs for system, runs in found.items()}
+    columns = {"median latency, ms": "median_ms", "calls per second, 64 in flight": "per_second"}
+    return tabulate("Calls", "", rows, columns)
 
 
 def hand_off(results: Results) -> Table:
     """Return the longest call around a move of a shard."""
-    table = Table("Hand-off", ["members", "state, MB", "moves", "median, ms", "p95, ms"])
-    cases: dict[tuple[int, int], list[Record]] = {}
-    for record in results.succeeded("hand-off"):
-        found = record.parse()
-        cases.setdefault((found["members"], found["size"]), []).append(record)
-    for (members, size), records in sorted(cases.items()):
-        waits = sorted(1000 * wait for record in records for wait in record.parse()["waits"])
-        sources = [measured_source("hand-off", record) for record in records]
-        cells = [Figure([percentile(waits, percent)], sources) for percent in (50, 95)]
-        table.rows.append([str(members), f"{size / 1e6:g}", str(len(waits)), *cells])
-    return table
+    rows = split(results.where(experiment="hand-off"), "{nodes}")
+    columns = {"state, MB": "state_mb", "moves": "count", "median, ms": "median_ms", "p95, ms": "p95_ms"}
+    return tabulate("Hand-off", "members", rows, columns)
 
 
-def _read_rows(record: Record) -> Iterator[dict[str, str]]:
-    """Yield the rows of the Markdown table that a step printed."""
-    lines = [line for line in record.output.splitlines() if line.startswith("| ")]
-    header, *rows = ([cell.strip() for cell in line[1:-1].split("|")] for line in lines)
-    return (dict(zip(header, row, strict=True)) for row in rows)
+def publish(results: Results) -> Table:
+    """Return the latency and throughput of ``publish`` beside Redis."""
+    rows = split(results.where(experiment="publish"), "{system}, {nodes} listeners")
+    columns = {"median latency, ms": "median_ms", "p99, ms": "p99_ms", "messages/s to all": "per_second"}
+    return tabulate("Messages", "", rows, columns)
+
+
+def locks(results: Results) -> Table:
+    """Return the speed of locks beside ZooKeeper's."""
+    columns = {
+        "acquire and release, ms": "median_ms",
+        "grants per second": "per_second",
+        "next holder after a kill, s": "failover_seconds",
+    }
+    return tabulate("Locks", "", split(results.of("locks").where(experiment="locks"), "{system}"), columns)
 
 
 def placement(results: Results) -> Table:
     """Return the time for a plan, and how many cases the solver and the better greedy algorithm placed."""
-    table = Table("Placement", ["shards on members", "full", "median, ms", "p95, ms", "placed", "by greedy"])
-    for record in results.succeeded("placement"):
-        sources, rows = [measured_source("placement", record)], list(_read_rows(record))
-        for row in (row for row in rows if row["way"] == "policy"):
-            size = row["shards on members"]
-            greedy = [
-                each["valid"]
-                for each in rows
-                if each["shards on members"] == size and "greedy" in each["way"]
-            ]
-            times = [Figure([float(row[name])], sources) for name in ("p50 ms", "p95 ms")]
-            full = "60 %" if record.name == "sizes" else "95 %, with zones"
-            table.rows.append(
-                [size, full, *times, row["valid"], max(greedy, key=lambda text: int(text.split()[0]))]
-            )
+    cases = split(results.where(experiment="placement"), "{variant}")
+    rows = {name: runs.where(system="policy") for name, runs in cases.items()}
+    columns = {"median, ms": "median_ms", "p95, ms": "p95_ms", "cases": "count", "placed": "valid"}
+    table = tabulate("Placement", "shards on members", rows, columns)
+    table.header = [*table.header, "by greedy"]
+    for row, runs in zip(table.rows, cases.values(), strict=True):
+        row.append(f"{max(e.values['valid'] for e in runs.entries if 'greedy' in e.run.system):.0f}")
+    return table
+
+
+def torchrun(results: Results) -> Table:
+    """Return the seconds from each event to the next training step, for both backends."""
+    runs = results.where(experiment="torchrun")
+    table = Table("Elastic training", ["event", *runs.distinct("system")])
+    for name in runs.distinct("variant"):
+        table.rows.append([SCENARIOS[name].title])
+        for each in split(runs.where(variant=name), "{system}").values():
+            figure = each.figure("seconds")
+            text = figure.template.replace("{}", "{} s" if figure.values else "status 0 everywhere")
+            table.rows[-1].append(replace(figure, template=text))
     return table
 
 
 def growth(results: Results) -> Table:
-    """Return the simulated bootstrap and crash at each size."""
+    """Return the simulated bootstrap and crash at each size. A dash means not in time."""
     header = ["members", "bootstrap, s", "with five voters", "crash of ten, s", "with five voters"]
-    table = Table("Growth", header, method="Simulated.")
-    cells: dict[tuple[int, str, int], Figure] = {}
-    for record in results.succeeded("growth"):
-        sources = [simulated_source("growth", record)]
-        for row in record.parse()["rows"]:
-            for name in ("bootstrap", "crash"):
-                figure = (
-                    Figure([], sources, "not in time") if row[name] is None else Figure([row[name]], sources)
-                )
-                cells[row["nodes"], name, row["voters"]] = figure
-    for nodes in sorted({key[0] for key in cells}):
-        keys = [(nodes, name, voters) for name in ("bootstrap", "crash") for voters in VOTERS]
-        table.rows.append([f"{nodes:,}", *(cells.get(key, Figure()) for key in keys)])
+    table, runs = Table("Growth", header, method="Simulated."), results.where(experiment="load")
+    for nodes in sorted(runs.distinct("nodes")):
+        pair = [runs.where(nodes=nodes, variant=f"voters={voters}") for voters in VOTERS]
+        table.rows.append(
+            [f"{nodes:,}", *(one.figure(name) for name in ("bootstrap", "crash") for one in pair)]
+        )
     return table
 
 
 TABLES: dict[str, Callable[[Results], Table]] = {
     "headline": headline,
     "peers": peers,
+    "bootstrap": bootstrap,
+    "releases": releases,
     "larger": larger,
     "faults": faults,
+    "noise": noise,
     "exclusive": exclusive,
     "calls": calls,
     "hand-off": hand_off,
+    "publish": publish,
+    "locks": locks,
     "placement": placement,
+    "torchrun": torchrun,
     "growth": growth,
 }

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from importlib.util import find_spec
 from itertools import product
 from pathlib import Path
 
 from benchmarks.paper.simulations import FAULTS as SIMULATED_FAULTS
+from rapid.bench.experiments import NOISE
 from rapid.bench.peers import BUILT
 from rapid.bench.results import FAULTS
 
 OURS = ("rapid-embedded", "rapid-voters")
 PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")
 PAPER_SIZES = (1000, 1500, 2000)
+RELEASES = ("rapid-0.2.0", "rapid-release")
+"""The last release comes first."""
 VOTERS = (0, 5)
 """0 means that all members vote."""
 CALLS_PYTHON = BUILT / "calls" / "bin" / "python"
@@ -34,6 +39,7 @@ class Scale:
     larger: tuple[int, ...] = (200,)
     compared_up_to: int = 100
     """The largest size at which the peers run too."""
+    bootstraps: tuple[int, ...] = (30, 100, 200)
     cold: int = 50
     faulty: int = 30
     settle: float = 3
@@ -54,13 +60,15 @@ class Scale:
         nodes = max(size for size in (10, 20, 50, 100) if size <= max(10, compared))
         reached = [size for size in (50, 100, 200, 500, *PAPER_SIZES) if nodes < size <= room]
         larger = tuple(size for size in reached if size in PAPER_SIZES) or tuple(reached[-1:])
-        return cls(nodes, larger, compared, cold=min(50, nodes), faulty=min(30, nodes))
+        bootstraps = tuple(size for size in (30, 100, 200) if size <= room)
+        return cls(nodes, larger, compared, bootstraps, cold=min(50, nodes), faulty=min(30, nodes))
 
 
 SMALL = Scale(
     nodes=7,
     larger=(10,),
     compared_up_to=7,
+    bootstraps=(4,),
     cold=6,
     faulty=7,
     settle=0.3,
@@ -86,6 +94,11 @@ class Setup:
     inventory: Path | None = None
     jobs: int = 2
     """The number of simulations that run at once."""
+    pytorch: Path | None = None
+
+    def describe(self) -> str:
+        """Return what must stay the same when a run continues, besides code and machine."""
+        return f"{self.scale} on {self.inventory or 'this machine'}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,6 +173,16 @@ def _peers(setup: Setup, number: int) -> Batches:
         yield [_bench(setup, "peers", ["lifecycle-long"], setup.peers, setup.scale.nodes, number, 73)], 1
 
 
+def _bootstrap(setup: Setup, number: int) -> Batches:
+    peers = [OURS[0], *RELEASES, *(peer for peer in setup.peers if peer.startswith("kinship"))]
+    for nodes in setup.scale.bootstraps:
+        yield [_bench(setup, "bootstrap", ["bootstrap"], peers, nodes, number, 2 + nodes / 7, settle=0.5)], 1
+
+
+def _releases(setup: Setup, number: int) -> Batches:
+    yield [_bench(setup, "releases", ["lifecycle"], [OURS[0], *RELEASES], setup.scale.nodes, number, 45)], 1
+
+
 def _larger(setup: Setup, number: int) -> Batches:
     for nodes in setup.scale.larger:
         peers = [*OURS, *setup.peers] if nodes <= setup.scale.compared_up_to else OURS
@@ -185,12 +208,20 @@ def _faults(setup: Setup, number: int) -> Batches:
         yield steps, len(steps)
 
 
+def _noise(setup: Setup, number: int) -> Batches:
+    scale, here = setup.scale, replace(setup, inventory=None)  # it needs one machine
+    peers = [OURS[0], *(peer for peer in setup.peers if peer.startswith(("memberlist", "kinship")))]
+    settle = 1.5 * scale.fault_settle
+    seconds = scale.fault + 2 * settle + scale.faulty / 2
+    yield [_bench(here, "noise", list(NOISE), peers, scale.faulty, number, seconds, settle=settle)], 1
+
+
 def _cold(setup: Setup, number: int) -> Batches:
     yield [_bench(setup, "cold", ["bootstrap-cold"], [*OURS, *setup.peers], setup.scale.cold, number, 12)], 1
 
 
 def _calls(setup: Setup, number: int) -> Batches:
-    options = f"--json --rounds=1 --seconds={0.2 if setup.scale.is_small else 1.5}"
+    options = f"--rounds=1 --seconds={0.2 if setup.scale.is_small else 1.5}"
     _, *command = _python("benchmarks.calls.latency", options)
     python = CALLS_PYTHON if "casty" in setup.peers and CALLS_PYTHON.exists() else sys.executable
     yield [Step(f"latency-{number}", (str(python), *command), 15)], 1
@@ -199,8 +230,42 @@ def _calls(setup: Setup, number: int) -> Batches:
 def _hand_off(setup: Setup, number: int) -> Batches:
     cases = [(3, 2)] if setup.scale.is_small else [(4, 20), (30, 20)]
     for members, moves in cases:
-        command = _python("benchmarks.calls.moving", f"--json --settle=0.5 --{members=} --{moves=}")
+        command = _python("benchmarks.calls.moving", f"--settle=0.5 --{members=} --{moves=}")
         yield [Step(f"moving-{members}-{number}", command, 12 + members * 2 / 3)], 1
+
+
+def _publish(setup: Setup, number: int) -> Batches:
+    options = "--rounds=1" + " --listeners=2 --paced=20 --burst=100" * setup.scale.is_small
+    if shutil.which("redis-server") and find_spec("redis"):
+        yield [Step(f"publish-{number}", _python("benchmarks.calls.publish", options), 90)], 1
+
+
+def _locks(setup: Setup, number: int) -> Batches:
+    has_zookeeper = "zookeeper" in setup.peers and (BUILT / "zookeeper").exists() and find_spec("kazoo")
+    options = "--systems rapid" + " zookeeper" * bool(has_zookeeper) + " --names=0"
+    options += " --seconds=0.2" if setup.scale.is_small else " --seconds=5"
+    yield [Step(f"locks-{number}", _python("benchmarks.locks", options), 55)], 1
+
+
+def _torchrun(setup: Setup, number: int) -> Batches:
+    options = "--backends=rapid --scenarios=kill" if setup.scale.is_small else ""
+    if setup.pytorch is not None and setup.pytorch.exists():
+        command = (*_python("benchmarks.torchrun", f"--no-targets {options}"), f"--python={setup.pytorch}")
+        yield [Step("torchrun", (*command, f"--out={setup.out / 'torchrun'}"), 400)], 1
+
+
+def _details(setup: Setup, number: int) -> Batches:
+    for module, options, small, seconds in (
+        ("floor", "--runs=1", "--nodes=3 --runs=1 --settle=0 --window=1", 40),
+        ("exclusive.changes", "--turns=8", "--members=4 --shards=8 --turns=2", 90),
+        ("exclusive.many_shards", "", "100", 90),
+        ("calls.saturation", "", "--seconds=2 --callers=1", 310),
+        ("many_members", "--runs=3", "--members=6 --processes=2 --voters=3 --runs=1", 60),
+        ("cuts", "", "--sizes=100 --joiners=20 --rounds=1", 60),
+        ("locks", "--systems=rapid --seconds=1", "--systems=rapid --seconds=0.1 --names=100", 240),
+    ):
+        command = _python(f"benchmarks.{module}", small if setup.scale.is_small else options)
+        yield [Step(module, command, seconds)], 1
 
 
 def _placement(setup: Setup, number: int) -> Batches:
@@ -209,8 +274,8 @@ def _placement(setup: Setup, number: int) -> Batches:
     yield [Step("tight", _python("benchmarks.declarative", f"tight --zones {options}"), 25)], 1
 
 
-def _application(setup: Setup, part: str, name: str, module: str, options: str, seconds: float) -> Step:
-    return Step(name, (*_python(module, options), f"--out={setup.out / part / name}"), seconds)
+def _application(setup: Setup, part: str, number: int, module: str, options: str, seconds: float) -> Step:
+    return Step(f"run-{number}", (*_python(module, options), f"--out={setup.out / part}"), seconds)
 
 
 def _discovery(setup: Setup, number: int) -> Batches:
@@ -219,7 +284,7 @@ def _discovery(setup: Setup, number: int) -> Batches:
     if setup.scale.is_small:
         options += " --settle=0.3 --before=1 --after=7 --backends=5 --failures=1 --rate=50"
     module = "benchmarks.applications.discovery"
-    yield [_application(setup, "discovery", f"run-{number}", module, options, 36 * len(peers))], 1
+    yield [_application(setup, "discovery", number, module, options, 36 * len(peers))], 1
 
 
 def _datastore(setup: Setup, number: int) -> Batches:
@@ -227,19 +292,14 @@ def _datastore(setup: Setup, number: int) -> Batches:
     if setup.scale.is_small:
         options = "--settle=1 --before=1 --after=2 --servers=10 --rate=20"
     module = "benchmarks.applications.datastore"
-    yield [_application(setup, "datastore", f"run-{number}", module, options, 92)], 1
+    yield [_application(setup, "datastore", number, module, options, 92)], 1
 
 
 def _exclusive(setup: Setup, number: int) -> Batches:
     systems = ["exclusive", "plain", *["election"] * ("zookeeper" in setup.peers)]
     options = "--members=3 --settle=0.3 --window=0.3 --stop=1 --cut=1" if setup.scale.is_small else ""
-    module = "benchmarks.exclusive.faults"
-    # timers dominate these runs too
-    steps = [
-        _application(setup, "exclusive", f"{system}-{number}", module, f"--systems={system} {options}", 80)
-        for system in systems
-    ]
-    yield steps, len(steps)
+    options += f" --systems={','.join(systems)}"
+    yield [_application(setup, "exclusive", number, "benchmarks.exclusive.faults", options, 80)], 1
 
 
 def _simulated(setup: Setup, number: int) -> Batches:
@@ -270,7 +330,7 @@ def _growth(setup: Setup, number: int) -> Batches:
     steps = [
         Step(
             f"load-{nodes}-{voters}",
-            _python("rapid", f"simulate load --json --{nodes=} --{voters=}{_seed_members(nodes)}"),
+            _python("benchmarks.paper.studies", f"load --{nodes=} --{voters=}{_seed_members(nodes)}"),
             2 + nodes / 30,
         )
         for nodes in sorted(setup.scale.growth, reverse=True)
@@ -280,18 +340,16 @@ def _growth(setup: Setup, number: int) -> Batches:
 
 
 def _studies(setup: Setup, number: int) -> Batches:
-    size = f"--json --nodes={100 if setup.scale.is_small else 1000}"
-    count = 1 if setup.scale.is_small else 20
-    steps = [
-        Step(
-            f"conflicts-{failed}",
-            _python("rapid", f"simulate conflicts {size} --l=4 --{failed=} --repetitions={count}"),
-            15 + 6 * failed,
-        )
-        for failed in (16, 8, 4, 2)
-    ]
-    steps.append(Step("spectrum", _python("rapid", f"simulate spectrum {size} --clusters={count}"), 8))
-    yield steps, setup.jobs
+    small, plot = setup.scale.is_small, f"--plot={setup.out / 'studies' / 'conflicts.svg'}"
+    size, count, sizes = (100, 1, "20,30") if small else (1000, 20, "200,1000")
+    for name, options, seconds in (
+        ("conflicts", f"--nodes={size} --l=4 --repetitions={count} --jobs={setup.jobs}", 120),
+        ("spectrum", f"--nodes={sizes} --clusters={count}", 10),
+        ("costs", f"--nodes={sizes}", 20),
+        ("growth", f"--nodes={sizes}" * small, 120),
+    ):
+        command = _python("benchmarks.paper.studies", f"{name} {options}") + (plot,) * (name == "conflicts")
+        yield [Step(name, command, seconds)], 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -301,23 +359,31 @@ class Part:
     what: str
     plan: Callable[[Setup, int], Batches]
     repeats: bool = True
+    is_simulated: bool = False
 
 
 PARTS = {
     "plain": Part("bootstrap, idle, crash, freeze and restarts of a plain program", _plain),
     "peers": Part("the same for the other libraries", _peers),
+    "bootstrap": Part("bootstrap of 30, 100 and 200, beside the releases and kinship", _bootstrap),
+    "releases": Part("bootstrap, idle and crash beside the releases", _releases),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
     "faults": Part("packet loss and flip-flop; needs root", _faults),
+    "noise": Part("loss on every link; needs root", _noise),
     "cold": Part("bootstrap including the start of the processes", _cold),
     "calls": Part("latency and throughput of calls", _calls),
     "hand-off": Part("the longest call while a shard moves", _hand_off),
+    "publish": Part("messages to all members, beside Redis; needs redis-server", _publish),
+    "locks": Part("locks, beside ZooKeeper's where it is installed", _locks),
+    "torchrun": Part("elastic training beside c10d; needs root and PyTorch", _torchrun, repeats=False),
     "placement": Part("the time for a plan", _placement, repeats=False),
     "discovery": Part("the paper's service discovery with nginx", _discovery),
     "datastore": Part("the paper's transaction platform; needs root", _datastore),
     "exclusive": Part("exclusive work under faults; needs root", _exclusive),
-    "simulated": Part("the paper's experiments at its sizes, simulated", _simulated, repeats=False),
-    "studies": Part("conflicting proposals and the spectrum, simulated", _studies, repeats=False),
-    "growth": Part("bootstrap and crash up to 10,000 members, simulated", _growth, repeats=False),
+    "details": Part("the figures in the text of the performance page", _details, repeats=False),
+    "simulated": Part("the paper's experiments at its sizes, simulated", _simulated, False, True),
+    "studies": Part("conflicting proposals, the spectrum and costs, simulated", _studies, False, True),
+    "growth": Part("bootstrap and crash up to 10,000 members, simulated", _growth, False, True),
 }
 
 

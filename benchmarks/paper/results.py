@@ -1,33 +1,30 @@
-"""Reads the directory of results, and turns them into the cells of tables."""
+"""Reads the directory of results, which has a results file for each part, and selects runs from it."""
 
 from __future__ import annotations
 
-import json
 import re
-from collections.abc import Callable, Sequence
-from dataclasses import replace
-from functools import cached_property
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
-from benchmarks.applications.figures import Results as Application
-from benchmarks.paper.plan import OURS, PARTS
-from benchmarks.paper.records import Record, read_records, read_runs
-from benchmarks.paper.tables import NOTHING, Figure, Source
+from benchmarks.paper.plan import OURS, PARTS, RESULTS, Step
+from benchmarks.paper.tables import Entry, Figure
 from rapid.bench.phases import NOT_REACHED, split_sequences
-from rapid.bench.results import VALUES
-from rapid.bench.runs import Run
-from rapid.bench.store import FAILED, MISSING, OK
+from rapid.bench.results import compute_values
+from rapid.bench.runs import Run, load
+from rapid.bench.store import FAILED, MISSING, OK, Store
+from rapid.bench.tables import NOTHING
 
-BOOTSTRAP = "seconds until all see all"
-CRASH = "seconds until all survivors agree"
-VIEWS = "view changes of a survivor, most"
-_EXACT = "only the faulty one removed, by all (1) or not (0)"
-_REMOVED = "seconds until all others removed it"
-_OTHERS = "others' CPU, % of the machine"
-_LABELS = {"rapid-embedded": "rapid", "rapid-voters": "rapid, five voters", "zookeeper": "ZooKeeper"}
-
-Runs = Sequence[tuple[str, Run]]
-"""Runs, each with the name of its part."""
+STEP = "step"
+"""The experiment of the run that records a whole command. Its system is the step's name."""
+_LABELS = {
+    "rapid-embedded": "rapid",
+    "rapid-voters": "rapid, five voters",
+    "rapid-release": "0.1.0",
+    "rapid-0.2.0": "0.2.0",
+    "zookeeper": "ZooKeeper",
+}
 
 
 def label(system: str) -> str:
@@ -35,93 +32,88 @@ def label(system: str) -> str:
     return _LABELS.get(system, system)
 
 
+def read_runs(folder: Path) -> list[Run]:
+    """Return the runs of a part."""
+    if not (folder / RESULTS).exists():
+        return []
+    with Store(folder / RESULTS) as store:
+        return list(load(store))
+
+
+def has_outcomes(runs: Sequence[Run], step: Step, *outcomes: str) -> bool:
+    """Return whether each run that a step must store has one of these outcomes."""
+    stored = {(run.experiment, run.system, run.nodes, run.number) for run in runs if run.outcome in outcomes}
+    return stored >= set(step.runs or [(STEP, step.name, 0, 1)])
+
+
+def is_done(runs: Sequence[Run], step: Step) -> bool:
+    """Return whether a step needs no further attempt. A failed run is a result, a missing peer is not."""
+    return has_outcomes(runs, step, OK, FAILED) if step.runs else has_outcomes(runs, step, OK)
+
+
+@dataclass(frozen=True, slots=True)
 class Results:
-    """All results in a directory."""
+    """A selection of runs, with one for each phase of a sequence."""
 
-    def __init__(self, out: Path) -> None:
-        self.out = out
+    entries: Sequence[Entry]
 
-    @cached_property
-    def records(self) -> dict[str, list[Record]]:
-        """The records of all steps, by part."""
-        return {part: read_records(self.out / part) for part in PARTS}
+    @classmethod
+    def read(cls, out: Path) -> Results:
+        """Return all runs in a directory."""
+        return cls(
+            [
+                Entry(name, run, compute_values(run) if run.outcome == OK else {}, part.is_simulated)
+                for name, part in PARTS.items()
+                for run in split_sequences(read_runs(out / name))
+            ]
+        )
 
-    @cached_property
-    def runs(self) -> Runs:
-        """The runs of ``rapid bench run``, with one for each phase of a sequence."""
-        return [(part, run) for part in PARTS for run in split_sequences(read_runs(self.out / part))]
+    def __iter__(self) -> Iterator[Run]:
+        return (entry.run for entry in self.entries)
 
-    def select(self, experiment: str, system: str | None = None, nodes: int | None = None) -> Runs:
-        """Return the runs of an experiment, optionally only of one system and size."""
-        return [
-            (part, run)
-            for part, run in self.runs
-            if run.experiment == experiment and system in (None, run.system) and nodes in (None, run.nodes)
-        ]
+    def of(self, *parts: str) -> Results:
+        """Return the runs of these parts."""
+        return Results([entry for entry in self.entries if entry.part in parts])
 
-    def sizes(self, experiment: str, *parts: str) -> list[int]:
-        """Return the sizes at which an experiment has run, optionally only in these parts."""
-        runs = self.select(experiment)
-        return sorted({run.nodes for part, run in runs if run.counts and (not parts or part in parts)})
+    def where(self, **fields: object) -> Results:
+        """Return the runs whose fields have these values."""
+        return Results([e for e in self.entries if all(getattr(e.run, n) == v for n, v in fields.items())])
 
-    def peers(self) -> list[str]:
-        """Return the other libraries that were planned, including missing ones."""
-        return list(dict.fromkeys(run.system for _, run in self.runs if run.system not in OURS))
+    def distinct(self, field: str) -> list[Any]:
+        """Return the values of a field in the runs that have ended, in order of appearance."""
+        return list(dict.fromkeys(getattr(run, field) for run in self if run.counts))
 
-    def succeeded(self, part: str, prefix: str = "") -> list[Record]:
-        """Return the records of a part's successful steps whose names begin with ``prefix``."""
-        return [each for each in self.records[part] if each.problem is None and each.name.startswith(prefix)]
+    def list_systems(self) -> list[str]:
+        """Return this library's two programs and the other libraries, including missing ones."""
+        return list(dict.fromkeys([*OURS, *(run.system for run in self if run.experiment != STEP)]))
 
-    def applications(self, part: str) -> dict[str, list[tuple[Source, Application]]]:
-        """Return the runs in the ``results.json`` of a part's steps, by system."""
-        found: dict[str, list[tuple[Source, Application]]] = {}
-        for record in self.succeeded(part):
-            text = (self.out / part / record.name / "results.json").read_text(encoding="utf-8")
-            for run in json.loads(text)["runs"]:
-                found.setdefault(run["system"], []).append((measured_source(part, record), run))
-        return found
+    def list_steps(self) -> list[Entry]:
+        """Return the last attempt of each step."""
+        return list({(e.part, e.run.system): e for e in self.where(experiment=STEP).entries}.values())
 
+    def figure(self, quantity: str, factor: float = 1.0) -> Figure:
+        """Return one quantity of the successful runs, with the number of failed runs beside it."""
+        counted = [entry for entry in self.entries if entry.run.counts]
+        if not counted:
+            is_missing = any(
+                run.outcome == MISSING and NOT_REACHED not in (run.problem or "") for run in self
+            )
+            return Figure(template=MISSING if is_missing else NOTHING)
+        figure = Figure([factor * e.values[quantity] for e in counted if quantity in e.values], counted)
+        failed = [entry.run for entry in counted if entry.run.outcome == FAILED]
+        if len(failed) < len(counted):
+            return replace(figure, template="{}" + f"; {len(failed)} of {len(counted)} failed" * bool(failed))
+        problem = failed[0].problem or ""
+        if timeout := re.match(r"timed out after (\S+ s)", problem):
+            return replace(figure, template=f"not within {timeout[1]}")
+        # a script says in a few words how its run failed
+        return replace(figure, template=problem if failed[0].measurements else FAILED)
 
-def measured_source(part: str, record: Record) -> Source:
-    """Return the origin of a step that measured on the machine of ``make paper``."""
-    conditions = record.conditions
-    return Source(part, conditions.code, f"{conditions.machine}, {conditions.python}", record.others)
-
-
-def simulated_source(part: str, record: Record) -> Source:
-    """Return the origin of a simulation."""
-    return Source(part, record.conditions.code)
-
-
-def measured(runs: Runs, name: str, factor: float = 1.0) -> Figure:
-    """Return one result of the successful runs, with the number of failed runs beside it."""
-    counted = [(part, run) for part, run in runs if run.counts]
-    if not counted:
-        is_missing = any(run.outcome == MISSING and NOT_REACHED not in (run.problem or "") for _, run in runs)
-        return Figure(template=MISSING if is_missing else NOTHING)
-    values = [VALUES[run.experiment](run) if run.outcome == OK else {} for _, run in counted]
-    sources = [
-        Source(part, run.origin.code, f"{run.origin.machine}, {run.origin.python}", found.get(_OTHERS))
-        for (part, run), found in zip(counted, values, strict=True)
-    ]
-    figure = Figure([factor * found[name] for found in values if name in found], sources, runs=len(counted))
-    failed = [run for _, run in counted if run.outcome == FAILED]
-    if len(failed) == len(counted):
-        timeout = re.match(r"timed out after (\S+ s)", failed[0].problem or "")
-        return replace(figure, template=f"not within {timeout[1]}" if timeout else FAILED)
-    return replace(figure, template=f"{{}}; {len(failed)} of {len(counted)} failed") if failed else figure
-
-
-def exact_removals(runs: Runs) -> Figure:
-    """Return in how many runs all others removed exactly the faulty member, and how long that took."""
-    figure = measured(runs, _REMOVED)
-    if not any(run.outcome == OK for _, run in runs):
-        return figure
-    values = [VALUES[run.experiment](run) for _, run in runs if run.outcome == OK]
-    times = [found[_REMOVED] for found in values if found[_EXACT]]
-    return replace(figure, values=times, template=f"{len(times)} of {figure.runs}" + ", {} s" * bool(times))
-
-
-def computed(runs: Sequence[tuple[Source, Application]], compute: Callable[[Application], float]) -> Figure:
-    """Return a figure that is computed from each run of an application."""
-    return Figure([compute(run) for _, run in runs], [source for source, _ in runs], runs=len(runs))
+    def count_exact(self) -> Figure:
+        """Return in how many runs all others removed exactly the faulty member, and how long that took."""
+        figure = self.figure("removal_seconds")
+        if not any(run.outcome == OK for run in self):
+            return figure
+        times = [entry.values["removal_seconds"] for entry in self.entries if entry.values.get("is_exact")]
+        template = f"{len(times)} of {len(figure.entries)}" + ", {} s" * bool(times)
+        return replace(figure, values=times, template=template)

@@ -1,4 +1,4 @@
-"""Simulate one of the paper's experiments on the paper's machines, and print the results as JSON.
+"""Simulate one of the paper's experiments on the paper's machines.
 
 The members share 100 machines of two cores, and their work costs what ``rapid bench calibrate`` fitted.
 """
@@ -6,10 +6,11 @@ The members share 100 machines of two cores, and their work costs what ``rapid b
 from __future__ import annotations
 
 import argparse
-import json
 import math
+from collections.abc import Iterator
 from itertools import pairwise
 
+from benchmarks.output import Result, record
 from rapid import Endpoint
 from rapid.simulation import ANY, Flap, Link, Processors, World
 from rapid.simulation.scenarios import STABLE_SECONDS
@@ -47,7 +48,7 @@ def bootstrap(nodes: int, voters: int, seed: int) -> dict[str, float]:
     world.start()
     seconds = world.expect_agreement(TIMEOUT)
     sizes = {seen.configuration.size for process in world.live for seen in process.views}
-    return {"seconds": seconds, "sizes": len(sizes)}
+    return {"bootstrap_seconds": seconds, "bootstrap_sizes": len(sizes)}
 
 
 def form(nodes: int, voters: int, seed: int) -> World:
@@ -66,7 +67,7 @@ def crash(nodes: int, voters: int, seed: int) -> dict[str, float]:
     world.crash(choose_victims(world, voters, min(CRASHED, max(1, nodes // 10))))
     seconds = world.expect_agreement(TIMEOUT)
     views = max(sum(seen.at >= killed for seen in process.views) for process in world.live)
-    return {"seconds": seconds, "views": views}
+    return {"crash_seconds": seconds, "crash_views": views}
 
 
 def fault(name: str, nodes: int, voters: int, seed: int) -> dict[str, float]:
@@ -84,8 +85,17 @@ def fault(name: str, nodes: int, voters: int, seed: int) -> dict[str, float]:
         for member in before.configuration.members:
             if member.endpoint not in after.configuration:
                 removed[member.endpoint] = after.at - struck
-    found = {"exact": float(removed.keys() == set(faulty))}
-    return found | {"seconds": max(removed.values())} if found["exact"] else found
+    found = {"is_exact": float(removed.keys() == set(faulty))}
+    return found | {"removal_seconds": max(removed.values())} if found["is_exact"] else found
+
+
+def simulate(experiment: str, nodes: int, voters: int, seed: int) -> Iterator[Result]:
+    """Yield the result, under the name of the peer that votes alike."""
+    if experiment in FAULTS:
+        values = fault(experiment, nodes, voters, seed)
+    else:
+        values = (bootstrap if experiment == "bootstrap" else crash)(nodes, voters, seed)
+    yield Result(experiment, "rapid-voters" if voters else "rapid-embedded", nodes, values)
 
 
 def main() -> None:
@@ -94,13 +104,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=1000)
     parser.add_argument("--voters", type=int, default=0, help="0 for all")
     parser.add_argument("--seed", type=int, default=1)
-    options = parser.parse_args()
-    cluster = options.nodes, options.voters, options.seed
-    if options.experiment in FAULTS:
-        values = fault(options.experiment, *cluster)
-    else:
-        values = (bootstrap if options.experiment == "bootstrap" else crash)(*cluster)
-    print(json.dumps({**vars(options), "values": values}))
+    record(simulate(**vars(parser.parse_args())))
 
 
 if __name__ == "__main__":

@@ -13,70 +13,20 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import NamedTuple
 
+from benchmarks.output import Result, record
 from benchmarks.torchrun.job import Job, JobError
-from rapid.bench.network import Network, between, obstacle
+from benchmarks.torchrun.scenarios import SCENARIOS
+from rapid.bench.network import Network, obstacle
 from rapid.parsing import duration
 
 
-class Scenario(NamedTuple):
-    """``strike`` injects the fault, given the nodes by rank, and returns the nodes that must train on."""
-
-    title: str
-    nodes: int
-    nnodes: str
-    strike: Callable[[Job, list[int]], list[int]]
-    target: float | None = None
-
-
-def kill_first(job: Job, ranks: list[int]) -> list[int]:
-    job.signal(0, signal.SIGKILL)
-    return [node for node in ranks if node != 0]
-
-
-def freeze(job: Job, ranks: list[int]) -> list[int]:
-    job.signal(2, signal.SIGSTOP)
-    return [node for node in ranks if node != 2]
-
-
-def kill_two(job: Job, ranks: list[int]) -> list[int]:
-    for node in (3, 4):
-        job.signal(node, signal.SIGKILL)
-    return [node for node in ranks if node < 3]
-
-
-def add(job: Job, ranks: list[int]) -> list[int]:
-    job.start(2)
-    return [*ranks, 2]
-
-
-def partition(job: Job, ranks: list[int]) -> list[int]:
-    job.network.drop(*between(job.network.hosts[:1], job.network.hosts[1:]))
-    return [node for node in ranks if node != 0]
-
-
-def add_spare(job: Job, ranks: list[int]) -> list[int]:
-    job.start(2)
-    return ranks
-
-
-SCENARIOS = {
-    "kill": Scenario("the first of three nodes is killed", 3, "2:3", kill_first, 10),
-    "freeze": Scenario("the third node freezes", 3, "2:3", freeze, 15),
-    "kill-two": Scenario("two of five are killed", 5, "2:5", kill_two, 10),
-    "add": Scenario("a third node starts", 2, "2:3", add),
-    "partition": Scenario("the first node is cut off", 3, "1:3", partition, 15),
-    "end": Scenario("a normal end beside a spare", 2, "2:2", add_spare),
-}
-
-
-def measure(backend: str, name: str, options: argparse.Namespace) -> tuple[str, bool]:
-    """Return the cell of the table, and whether the job met its target."""
+def measure(backend: str, name: str, options: argparse.Namespace) -> Result:
+    """Return the seconds until training continued and the restarts, or why the job failed."""
     scenario, folder = SCENARIOS[name], options.out / f"{backend}-{name}"
+    result = Result("torchrun", backend, scenario.nodes, {}, name)
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
     # a further node needs some seconds to start before the job ends
@@ -93,16 +43,21 @@ def measure(backend: str, name: str, options: argparse.Namespace) -> tuple[str, 
             expected = scenario.strike(job, ranks)
             if expected == ranks:
                 job.wait_for_end([*ranks, 2], options.limit)
-                return "status 0 everywhere", True
+                return result._replace(values={"restarts": job.count_restarts(ranks[0])})
             if job.wait_for_group(expected, struck, options.limit) != expected and backend == "rapid":
                 raise JobError("the ranks changed their order")
             seconds = job.resumed_at - struck
             job.wait_for_end(expected, options.limit)
         except JobError as error:
-            return str(error), False
-        restarts = job.count_restarts(expected[0])
-        is_met = seconds <= (scenario.target or seconds) and restarts == 1
-        return f"{seconds:.1f} s" + f", {restarts} restarts" * (restarts != 1), is_met
+            return result._replace(problem=str(error))
+        return result._replace(values={"seconds": seconds, "restarts": job.count_restarts(expected[0])})
+
+
+def meets_target(result: Result) -> bool:
+    """Return whether training continued in time after one restart, or ended without any."""
+    if result.problem or "seconds" not in result.values:
+        return not result.problem and result.values["restarts"] == 0
+    return result.values["seconds"] <= SCENARIOS[result.variant].target and result.values["restarts"] == 1
 
 
 def main() -> int:
@@ -112,6 +67,7 @@ def main() -> int:
     parser.add_argument("--scenarios", default=",".join(SCENARIOS), metavar="NAME,...")
     parser.add_argument("--limit", type=duration, default=40.0, help="for training to continue (40 s)")
     parser.add_argument("--out", type=Path, default=Path("build/torchrun"), metavar="DIR", help="for logs")
+    parser.add_argument("--no-targets", action="store_true", help="exit with 0 even if rapid misses one")
     options = parser.parse_args()
     backends, names = options.backends.split(","), options.scenarios.split(",")
     if unknown := (set(backends) - {"rapid", "c10d"}) | (set(names) - SCENARIOS.keys()):
@@ -120,17 +76,13 @@ def main() -> int:
         print(f"no network to break: {reason}", file=sys.stderr)
         return 3
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that no agent is left behind
-    print(f"| event | {' | '.join(backends)} |\n|---|{'---|' * len(backends)}", flush=True)
-    missed = []
-    for name in names:
-        results = {backend: measure(backend, name, options) for backend in backends}
-        print(f"| {SCENARIOS[name].title} | {' | '.join(cell for cell, _ in results.values())} |", flush=True)
-        missed += [name] * ("rapid" in results and not results["rapid"][1])
+    results = record(measure(backend, name, options) for name in names for backend in backends)
+    missed = [result.variant for result in results if result.system == "rapid" and not meets_target(result)]
     if missed:
         print(
             f"rapid missed its target in {', '.join(missed)}; the logs are in {options.out}", file=sys.stderr
         )
-    return int(bool(missed))
+    return int(bool(missed) and not options.no_targets)
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ SCRIPT = Path(__file__).parents[2] / "examples" / "train.py"
 
 
 class JobError(Exception):
-    """The job has failed; the message is the cell of the table."""
+    """The job has failed; the message says how, in a few words."""
 
 
 class Step(NamedTuple):

@@ -93,11 +93,11 @@ def _combined(nodes: int, runs: Sequence[Run]) -> Measured:
 
 
 def _figures(run: Run) -> Iterator[tuple[str, float]]:
-    yield BOOTSTRAP, results.bootstrap(run)["seconds until all see all"]
+    yield BOOTSTRAP, results.bootstrap(run)["bootstrap_seconds"]
     yield "bootstrap CPU", results.cpu_seconds(run, "released", "formed")
     if run.experiment == CRASH:
         yield "settling CPU", results.cpu_seconds(run, "formed", "killed")
-        yield CRASH, results.crash(run)["seconds until all survivors agree"]
+        yield CRASH, results.crash(run)["crash_seconds"]
         yield "crash CPU", results.cpu_seconds(run, "killed", "agreed")
 
 

@@ -9,21 +9,21 @@ from typing import NamedTuple
 
 from rapid.bench.experiments import NOISE
 from rapid.bench.phases import split_sequences
-from rapid.bench.results import FAULTS, VALUES
+from rapid.bench.results import FAULTS, compute_values
 from rapid.bench.runs import Run
-from rapid.bench.sections import Cell, Section, spread
+from rapid.bench.sections import Cell, Section
 from rapid.bench.store import OK
+from rapid.bench.tables import NOTHING, find_title, spread
 from rapid.errors import RapidError
 
 HEADLINES = {
-    "idle": "CPU, % of a core",
-    "churn": "seconds per restart",
-    "crash": "seconds until all survivors agree",
-    "freeze": "seconds until all survivors agree",
-    **dict.fromkeys((*FAULTS, *NOISE), "healthy members removed by others"),
+    "idle": "idle_cpu",
+    "churn": "restart_seconds",
+    "crash": "crash_seconds",
+    "freeze": "crash_seconds",
+    **dict.fromkeys((*FAULTS, *NOISE), "healthy_removed"),
 }
 """The number that ranks the systems in each experiment. Smaller is better."""
-_BOOTSTRAP = "seconds until all see all"
 _LIKELY, _CLEAR = 0.1, 0.02
 """The p-values below which a difference is called likely and clear."""
 
@@ -38,7 +38,7 @@ class Difference(NamedTuple):
 
     def __str__(self) -> str:
         if self.share is None:
-            return "–"  # noqa: RUF001 - an en dash is intended
+            return NOTHING
         return f"{100 * self.share:+.0f} %"
 
     @property
@@ -66,7 +66,7 @@ def summary(sections: Iterable[Section]) -> tuple[list[str], list[list[str]]]:
     rows = []
     for section in sections:
         experiment = section.conditions.experiment
-        name = HEADLINES.get(experiment, _BOOTSTRAP)
+        name = HEADLINES.get(experiment, "bootstrap_seconds")
         for nodes in section.sizes():
             cells = [
                 cell
@@ -75,7 +75,7 @@ def summary(sections: Iterable[Section]) -> tuple[list[str], list[list[str]]]:
             ]
             ranked = sorted(cells, key=lambda cell: statistics.median(cell.column(name)))
             if ranked:
-                rows.append([experiment, str(nodes), name, *_lead(ranked, name)])
+                rows.append([experiment, str(nodes), find_title(name), *_lead(ranked, name)])
     return header, rows
 
 
@@ -120,7 +120,7 @@ def comparison(before: Iterable[Run], after: Iterable[Run]) -> list[list[str]]:
                         experiment,
                         system,
                         str(nodes),
-                        name,
+                        find_title(name),
                         spread(sample),
                         spread(other),
                         str(change),
@@ -134,7 +134,8 @@ def _values(runs: Iterable[Run]) -> dict[tuple[str, str, int, str], dict[str, li
     found: dict[tuple[str, str, int, str], dict[str, list[float]]] = {}
     for run in split_sequences(runs):
         if run.outcome == OK:
-            samples = found.setdefault((run.experiment, run.system, run.nodes, run.options), {})
-            for name, value in VALUES[run.experiment](run).items():
+            system = f"{run.system} {run.variant}".strip()
+            samples = found.setdefault((run.experiment, system, run.nodes, run.options), {})
+            for name, value in compute_values(run).items():
                 samples.setdefault(name, []).append(value)
     return found

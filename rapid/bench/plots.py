@@ -12,6 +12,7 @@ from rapid.bench.results import FAULTS
 from rapid.bench.runs import Run
 from rapid.bench.sections import Cell, Section
 from rapid.bench.store import OK
+from rapid.bench.tables import find_title
 from rapid.bench.trial import FAULTY
 from rapid.errors import MissingExtraError
 
@@ -35,16 +36,14 @@ TIMES_OF = {
     **dict.fromkeys(FAULTS, "seconds from the beginning of the fault until another removed the faulty one"),
 }
 OVER_SIZES = {
-    "bootstrap": ("seconds until all see all", "distinct sizes"),
-    COLD: ("seconds until all see all", "CPU s, all together"),
-    "crash": ("seconds until all survivors agree", "view changes of a survivor, most"),
-    "freeze": ("seconds until all survivors agree", "view changes of a survivor, most"),
-    "idle": ("CPU, % of a core", "B/s", "PSS, MB per member"),
-    "churn": ("seconds per restart", "views per restart"),
-    **dict.fromkeys(
-        FAULTS, ("others that removed it, %", "view changes of another, most", "removals of healthy members")
-    ),
-    **dict.fromkeys(NOISE, ("healthy members removed by others", "seconds from the repair until whole")),
+    "bootstrap": ("bootstrap_seconds", "bootstrap_sizes"),
+    COLD: ("bootstrap_seconds", "cpu_seconds"),
+    "crash": ("crash_seconds", "crash_views"),
+    "freeze": ("crash_seconds", "crash_views"),
+    "idle": ("idle_cpu", "idle_bytes", "pss_mb"),
+    "churn": ("restart_seconds", "restart_views"),
+    **dict.fromkeys(FAULTS, ("removed_by", "fault_views", "healthy_removals")),
+    **dict.fromkeys(NOISE, ("healthy_removed", "repair_seconds")),
 }
 BEGIN = {
     "bootstrap": "released",
@@ -65,7 +64,7 @@ def plots(section: Section) -> Iterator[Plot]:
     experiment = section.conditions.experiment
     if experiment in TIMES_OF and any(time is not None for cell in section.cells for time in cell.times):
         yield _distributions(section, TIMES_OF[experiment])
-    if any(cell.column(name) for cell in section.cells for name in OVER_SIZES[experiment]):
+    if any(cell.column(name) for cell in section.cells for name in OVER_SIZES.get(experiment, ())):
         yield _over_sizes(section, OVER_SIZES[experiment])
     if experiment in BEGIN and (shown := list(_first_runs(section))):
         yield _reports(shown, BEGIN[experiment])
@@ -77,7 +76,7 @@ def _distributions(section: Section, what: str) -> Plot:
     # simulated sizes far beyond those of processes would need panels of their own
     real = sorted({cell.nodes for cell in cells if any(run.is_real for run in cell.counted)})
     real = real or sorted({cell.nodes for cell in cells})
-    figure = _figure(max(6.0, 3.2 * len(real)), 3.2)
+    figure = create_figure(max(6.0, 3.2 * len(real)), 3.2)
     panels = figure.subplots(1, len(real), sharey=True, squeeze=False)[0]
     for panel, nodes in zip(panels, real, strict=True):
         shown = [cell for cell in cells if cell.nodes == nodes]
@@ -97,13 +96,13 @@ def _distributions(section: Section, what: str) -> Plot:
     caption = f"Distribution of the {what}; N = {sizes}; {section.number_of_runs()} of each."
     if section.failed():
         caption += " Failed runs are among them: a process that never had that view keeps its curve below 1."
-    return Plot(_svg(figure), caption)
+    return Plot(render_svg(figure), caption)
 
 
 def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
     """Plot results against cluster size: medians, with bars from minimum to maximum."""
     shown = [name for name in names if any(cell.column(name) for cell in section.cells)]
-    figure = _figure(max(6.0, 3.6 * len(shown)), 3.4)
+    figure = create_figure(max(6.0, 3.6 * len(shown)), 3.4)
     for panel, name in zip(figure.subplots(1, len(shown), squeeze=False)[0], shown, strict=True):
         sizes = set()
         for label in section.labels():
@@ -122,7 +121,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
                 label=label,
                 color=_color(section, label),
             )
-        panel.set_title(name, fontsize="medium")
+        panel.set_title(find_title(name), fontsize="medium")
         panel.set_xscale("log")
         panel.set_xticks(sorted(sizes), [str(size) for size in sorted(sizes)])
         panel.minorticks_off()
@@ -131,7 +130,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
         panel.legend(fontsize="small")
     sizes_text = ", ".join(map(str, section.sizes()))
     return Plot(
-        _svg(figure),
+        render_svg(figure),
         f"Medians over the successful runs, with bars from minimum to maximum; N ="
         f" {sizes_text}; {section.number_of_runs()} of each, {section.failed()} failed in all.",
     )
@@ -139,7 +138,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
 
 def _reports(shown: list[Run], begin: str) -> Plot:
     """Plot every view that any process reported, with one panel per system."""
-    figure = _figure(max(6.0, 3.2 * len(shown)), 3.0)
+    figure = create_figure(max(6.0, 3.2 * len(shown)), 3.0)
     panels = figure.subplots(1, len(shown), sharey=True, squeeze=False)[0]
     for panel, run in zip(panels, shown, strict=True):
         moment = run.at(begin)
@@ -161,7 +160,7 @@ def _reports(shown: list[Run], begin: str) -> Plot:
     panels[0].set_ylabel("size of the view")
     struck = " Red: views of the faulty member." * (shown[0].experiment in FAULTS)
     return Plot(
-        _svg(figure),
+        render_svg(figure),
         f"Every view that any process reported, over the seconds since the moment '{begin}';"
         f" N = {shown[0].nodes}; one run of each system, the first successful one.{struck}",
     )
@@ -190,7 +189,8 @@ def _time_axis(panel: Axes, times: list[float]) -> None:
         panel.set_xscale("log")
 
 
-def _figure(width: float, height: float) -> Figure:
+def create_figure(width: float, height: float) -> Figure:
+    """Return an empty figure of this size in inches."""
     try:
         from matplotlib.figure import Figure
     except ImportError as absent:
@@ -198,7 +198,8 @@ def _figure(width: float, height: float) -> Figure:
     return Figure(figsize=(width, height), layout="constrained")
 
 
-def _svg(figure: Figure) -> str:
+def render_svg(figure: Figure) -> str:
+    """Return the ``svg`` element of a figure."""
     from matplotlib import rc_context
 
     text = io.StringIO()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Sequence
 from html import escape
 from pathlib import Path
@@ -11,8 +12,9 @@ from rapid.bench.experiments import EXPERIMENTS
 from rapid.bench.plots import plots
 from rapid.bench.progress import followed
 from rapid.bench.runs import load
-from rapid.bench.sections import Section, sections, spread
+from rapid.bench.sections import Section, sections
 from rapid.bench.store import Store
+from rapid.bench.tables import find_title, format_markdown, spread
 from rapid.errors import RapidError
 
 Row = Sequence[str]
@@ -48,7 +50,7 @@ def write(store: Store, out: Path, *, compare_commits: bool) -> list[Path]:
 def table(section: Section) -> tuple[Row, list[Row]]:
     """Return the header, and a row for each system and size, including missing systems."""
     columns = section.columns()
-    header: Row = ["system", "N", "runs", *columns]
+    header: Row = ["system", "N", "runs", *map(find_title, columns)]
     rows: list[Row] = [
         [cell.label, str(cell.nodes), cell.outcome, *(spread(cell.column(name)) for name in columns)]
         for cell in section.cells
@@ -67,30 +69,19 @@ def problems(section: Section) -> list[str]:
 
 def _title(section: Section) -> str:
     experiment = section.conditions.experiment
-    what = EXPERIMENTS[experiment].what if experiment in EXPERIMENTS else ""
-    return f"{experiment}: {what}"
+    return f"{experiment}: {EXPERIMENTS[experiment].what}" if experiment in EXPERIMENTS else experiment
 
 
 def _sessions(store: Store) -> tuple[Row, list[Row]]:
     header: Row = ["begun (UTC)", "commit", "machine", "Python", "libraries", "network", "command"]
-    rows: list[Row] = []
-    for (when,), origin in zip(
-        store.rows("select datetime(begun, 'unixepoch') from sessions order by id"),
-        store.origins().values(),
-        strict=True,
-    ):
-        rows.append(
-            [
-                when,
-                origin.code,
-                origin.machine,
-                origin.python,
-                origin.libraries,
-                origin.network,
-                origin.command,
-            ]
-        )
-    return header, rows
+    return header, [
+        [_format_time(one.begun), one.code, one.machine, one.python, one.libraries, one.network, one.command]
+        for one in store.origins().values()
+    ]
+
+
+def _format_time(at: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(at))
 
 
 def _hosts(store: Store) -> tuple[Row, list[Row]]:
@@ -119,11 +110,11 @@ _HEAD = (
 
 def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
     yield f"# Benchmarks\n\n{_SUMMARY}\n"
-    yield from _markdown_table(*summary(found))
+    yield format_markdown(*summary(found))
     yield f"\n{_HEAD}"
     for section in found:
         yield f"\n## {_title(section)}\n"
-        yield from _markdown_table(*table(section))
+        yield format_markdown(*table(section))
         conditions = f"{section.conditions}; {section.number_of_runs()} of each"
         yield f"\n<details><summary>Conditions</summary>{conditions}.</details>"
         if failures := problems(section):
@@ -131,15 +122,10 @@ def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
             yield from (f"- {line}" for line in failures)
     if (hosts := _hosts(store))[1]:
         yield f"\n## Hosts\n\n{_HOSTS}\n"
-        yield from _markdown_table(*hosts)
+        yield format_markdown(*hosts)
     yield "\n<details><summary>Sessions</summary>\n"
-    yield from _markdown_table(*_sessions(store))
+    yield format_markdown(*_sessions(store))
     yield "\n</details>"
-
-
-def _markdown_table(header: Row, rows: Sequence[Row]) -> Iterator[str]:
-    for row in (header, ["---"] * len(header), *rows):
-        yield f"| {' | '.join(cell.replace('|', chr(92) + '|') for cell in row)} |"
 
 
 def _html(store: Store, found: list[Section]) -> Iterator[str]:

@@ -60,6 +60,7 @@ def fault_times(run: Run) -> list[Time]:
 # -- numbers of a run
 
 Values = dict[str, float]
+"""Numbers by the identifier of their quantity. tables.py has the titles."""
 
 
 def bootstrap(run: Run) -> Values:
@@ -67,9 +68,9 @@ def bootstrap(run: Run) -> Values:
     values = _formation(run, "released", bootstrap_times(run))
     if (released := run.at("released")) is not None and released.cpu:
         starts = [used for key, used in released.cpu.items() if run.processes[key].role != SERVER]
-        values["CPU ms of a start"] = 1000 * fmean(starts)
-        if "CPU s, all together" in values:
-            values["CPU s, with the starts"] = values["CPU s, all together"] + sum(starts)
+        values["start_cpu_ms"] = 1000 * fmean(starts)
+        if "cpu_seconds" in values:
+            values["cpu_with_starts"] = values["cpu_seconds"] + sum(starts)
     return values
 
 
@@ -79,11 +80,11 @@ def bootstrap_cold(run: Run) -> Values:
 
 
 def _formation(run: Run, name: str, times: Sequence[Time]) -> Values:
-    values = _last("seconds until all see all", times)
+    values = _last("bootstrap_seconds", times)
     begin, formed, settled = run.at(name), run.at("formed"), run.at("settled")
     if begin is not None:
         # the founder may have seen itself before
-        values["distinct sizes"] = len(run.sizes(begin.at) | {1})
+        values["bootstrap_sizes"] = len(run.sizes(begin.at) | {1})
     if begin is not None and formed is not None:
         values |= _cost(run, name, "formed")
     if settled is not None:
@@ -93,13 +94,13 @@ def _formation(run: Run, name: str, times: Sequence[Time]) -> Values:
 
 def crash(run: Run) -> Values:
     """Return the slowest survivor's time, the number of view changes, and the cost until agreement."""
-    values = _last("seconds until all survivors agree", crash_times(run))
+    values = _last("crash_seconds", crash_times(run))
     killed, agreed = run.at("killed"), run.at("agreed")
     if killed is not None:
         survivors = [process for process in run.members() if process.killed is None]
         changes = [sum(at >= killed.at for at, _ in process.views) for process in survivors]
-        values["view changes of a survivor, most"] = max(changes)
-        values["distinct sizes after"] = len(run.sizes(killed.at))
+        values["crash_views"] = max(changes)
+        values["crash_sizes"] = len(run.sizes(killed.at))
     if killed is not None and agreed is not None:
         values |= _cost(run, "killed", "agreed")
     return values
@@ -111,13 +112,13 @@ def idle(run: Run) -> Values:
     if begin is None or end is None:
         return {}
     seconds = end.at - begin.at
-    values = {"CPU, % of a core": 100 * cpu_seconds(run, "idle", "settled") / seconds / run.nodes}
+    values = {"idle_cpu": 100 * cpu_seconds(run, "idle", "settled") / seconds / run.nodes}
     values |= _memory(run, end)
     if begin.bytes is not None and end.bytes is not None:
-        values["B/s"] = (end.bytes - begin.bytes) / seconds / run.nodes
+        values["idle_bytes"] = (end.bytes - begin.bytes) / seconds / run.nodes
     if begin.packets is not None and end.packets is not None:
-        values["packets/s"] = (end.packets - begin.packets) / seconds / run.nodes
-    values["view changes"] = sum(
+        values["idle_packets"] = (end.packets - begin.packets) / seconds / run.nodes
+    values["idle_views"] = sum(
         begin.at <= at < end.at for process in run.members() for at, _ in process.views
     )
     return values | _others(run, "idle", "settled")
@@ -131,9 +132,9 @@ def churn(run: Run) -> Values:
     restarts = sum(moment.name == "restart" for moment in run.moments)
     sizes = [size for at, size in run.members()[0].views if at >= begin.at]
     values = {
-        "seconds per restart": (end.at - begin.at) / restarts,
-        "views per restart": len(sizes) / restarts,
-        "least size": min([run.nodes, *sizes]),
+        "restart_seconds": (end.at - begin.at) / restarts,
+        "restart_views": len(sizes) / restarts,
+        "least_size": min([run.nodes, *sizes]),
     }
     return values | _cost(run, "restart", "restarted")
 
@@ -155,15 +156,13 @@ def fault(run: Run) -> Values:
     by_it = {name for at, name in faulty.removals if at >= struck.at and name != faulty.name}
     removed = sum(time is not None for time in times)
     return {
-        "only the faulty one removed, by all (1) or not (0)": float(removed == len(healthy) and not wrong),
-        "others that removed it, %": 100 * removed / len(healthy),
-        **_last("seconds until all others removed it", times),
-        "view changes of another, most": max(
-            sum(at >= struck.at for at, _ in process.views) for process in healthy
-        ),
-        "healthy members removed by others": len(set(wrong)),
-        "removals of healthy members": len(wrong),
-        "healthy members removed by the faulty one": len(by_it),
+        "is_exact": float(removed == len(healthy) and not wrong),
+        "removed_by": 100 * removed / len(healthy),
+        **_last("removal_seconds", times),
+        "fault_views": max(sum(at >= struck.at for at, _ in process.views) for process in healthy),
+        "healthy_removed": len(set(wrong)),
+        "healthy_removals": len(wrong),
+        "removed_by_faulty": len(by_it),
         **_rings(run, faulty.name),
         **_cost(run, "struck", "healed"),
     }
@@ -178,11 +177,11 @@ def noise(run: Run) -> Values:
     removed = {name for process in members for at, name in process.removals if at >= struck.at}
     sizes = [size for process in members for at, size in process.views if at >= struck.at]
     return {
-        "healthy members removed by others": len(removed),
-        "least size": min([run.nodes, *sizes]),
-        "whole again (1) or not (0)": float(all(process.views[-1][1] == run.nodes for process in members)),
+        "healthy_removed": len(removed),
+        "least_size": min([run.nodes, *sizes]),
+        "is_whole": float(all(process.views[-1][1] == run.nodes for process in members)),
         **_last(
-            "seconds from the repair until whole",
+            "repair_seconds",
             [_whole_after(one, run.nodes, healed.at) for one in members],
         ),
         **_cost(run, "struck", "healed"),
@@ -200,7 +199,7 @@ def _rings(run: Run, faulty: str) -> Values:
     if not run.system.startswith("rapid"):
         return {}
     everyone = [process.name for process in run.members()]
-    return {"rings it holds of another, most": most_rings(faulty, everyone)}
+    return {"rings_held": most_rings(faulty, everyone)}
 
 
 VALUES: dict[str, Callable[[Run], Values]] = {
@@ -222,6 +221,11 @@ TIMES: dict[str, Callable[[Run], list[Time]]] = {
 }
 
 
+def compute_values(run: Run) -> Values:
+    """Return the numbers of a run: those that a script has stored, or those that its observations give."""
+    return run.measurements or (VALUES[run.experiment](run) if run.experiment in VALUES else {})
+
+
 def _last(name: str, times: Sequence[Time]) -> Values:
     """Return the slowest process's time, if every process has one."""
     reached = [time for time in times if time is not None]
@@ -234,11 +238,11 @@ def _cost(run: Run, begin: str, end: str) -> Values:
     first, last = moments[0], moments[-1]
     values = {}
     if last.cpu:
-        values["CPU s, all together"] = cpu_seconds(run, begin, end)
+        values["cpu_seconds"] = cpu_seconds(run, begin, end)
     if first.bytes is not None and last.bytes is not None:
-        values["kB, all together"] = (last.bytes - first.bytes) / 1000
+        values["kilobytes"] = (last.bytes - first.bytes) / 1000
     if first.packets is not None and last.packets is not None:
-        values["packets, all together"] = last.packets - first.packets
+        values["packets"] = last.packets - first.packets
     return values | _others(run, begin, end)
 
 
@@ -267,8 +271,8 @@ def _memory(run: Run, moment: Moment) -> Values:
         return {}
     resident, proportional = zip(*moment.memory.values(), strict=True)
     return {
-        "RSS, MB per member": sum(resident) / run.nodes / 1e6,
-        "PSS, MB per member": sum(proportional) / run.nodes / 1e6,
+        "rss_mb": sum(resident) / run.nodes / 1e6,
+        "pss_mb": sum(proportional) / run.nodes / 1e6,
     }
 
 
@@ -280,4 +284,4 @@ def _others(run: Run, begin: str, end: str) -> Values:
         return {}
     foreign = last.busy - first.busy - (last.own - first.own) - cpu_seconds(run, begin, end)
     seconds = (last.at - first.at) * run.origin.cores
-    return {"others' CPU, % of the machine": min(100.0, max(0.0, 100 * foreign / seconds))}
+    return {"others_cpu": min(100.0, max(0.0, 100 * foreign / seconds))}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from rapid.bench.origin import Origin
 from rapid.bench.store import FAILED, OK, Store
@@ -60,6 +60,8 @@ class Run:
     problem: str | None
     processes: dict[int, Process]
     moments: list[Moment]
+    variant: str = ""
+    measurements: dict[str, float] = field(default_factory=dict)
 
     @property
     def counts(self) -> bool:
@@ -88,11 +90,12 @@ def load(store: Store) -> Iterator[Run]:
     """Yield all runs, oldest first."""
     origins = store.origins()
     found = store.records(
-        "select id, session, experiment, system, version, nodes, number, options, outcome, problem"
+        "select id, session, experiment, system, version, nodes, number, options, variant, outcome, problem"
         " from runs order by id"
     )
     for record in found:
         key, origin = record.pop("id"), origins[record.pop("session")]
+        record["measurements"] = dict(store.rows("select name, value from measurements where run = ?", key))
         yield Run(origin=origin, processes=_processes(store, key), moments=_moments(store, key), **record)
 
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import statistics
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
 from rapid.bench.phases import split_sequences
-from rapid.bench.results import TIMES, VALUES, Values
+from rapid.bench.results import TIMES, Values, compute_values
 from rapid.bench.runs import Run, Time
 from rapid.bench.store import FAILED, MISSING, OK
 
@@ -51,7 +50,7 @@ class Cell:
     @cached_property
     def values(self) -> list[Values]:
         """The numbers of each successful run. The problems of the others are listed beside them."""
-        return [VALUES[run.experiment](run) for run in self.runs if run.outcome == OK]
+        return [compute_values(run) for run in self.runs if run.outcome == OK]
 
     @cached_property
     def times(self) -> list[Time]:
@@ -108,7 +107,8 @@ def sections(runs: Iterable[Run], *, compare_commits: bool) -> list[Section]:
         conditions = Conditions(
             run.experiment, code, origin.machine, origin.python, origin.network, run.options
         )
-        label = f"{run.system} {run.version}" + (f" ({origin.code})" if compare_commits else "")
+        label = " ".join(filter(None, (run.system, run.version, run.variant)))
+        label += f" ({origin.code})" if compare_commits else ""
         found.setdefault(conditions, {}).setdefault((label, run.nodes), []).append(run)
     return [
         Section(conditions, [Cell(*key, alike) for key, alike in sorted(cells.items(), key=_nodes)])
@@ -118,18 +118,3 @@ def sections(runs: Iterable[Run], *, compare_commits: bool) -> list[Section]:
 
 def _nodes(item: tuple[tuple[str, int], object]) -> int:
     return item[0][1]
-
-
-def spread(values: list[float]) -> str:
-    """Format the median, with minimum and maximum if there are several values, or a dash if none."""
-    if not values:
-        return "–"  # noqa: RUF001 - an en dash is intended
-    middle = _digits(statistics.median(values))
-    return middle if len(values) == 1 else f"{middle} ({_digits(min(values))} to {_digits(max(values))})"
-
-
-def _digits(value: float) -> str:
-    """Format three significant digits, without an exponent."""
-    if value == int(value) or abs(value) >= 100:
-        return f"{value:,.0f}"
-    return f"{value:.3f}" if abs(value) < 1 else f"{value:.2f}" if abs(value) < 10 else f"{value:.1f}"

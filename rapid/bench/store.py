@@ -1,11 +1,11 @@
-"""Stores all measurements in an SQLite file. Results are computed from them when they are read."""
+"""Stores the runs of all benchmarks in an SQLite file. Results are computed from them when they are read."""
 
 from __future__ import annotations
 
 import json
 import sqlite3
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,7 @@ from rapid.errors import RapidError
 RUNNING, OK, FAILED, MISSING, INTERRUPTED = "running", "ok", "failed", "missing", "interrupted"
 SPOILED = "spoiled"
 """The outcome of a run in which a host failed. Its measurements are stored, but no figure uses them."""
-_FORMAT = 2
+_FORMAT = 3
 _BUSY_TIMEOUT = 120.0
 """Seconds to wait for another benchmark that writes to the same file."""
 SCHEMA = """
@@ -126,6 +126,18 @@ create table hosts (
     late real not null              -- the longest delay of a joint release or fault on this host
 ) strict;
 """
+_TO_FORMAT_3 = """
+pragma user_version = 3;
+
+alter table runs add column variant text not null default '' /* one of a script's cases, as the fault */;
+
+-- the numbers of a run that a script has measured itself; such a run has no processes or moments
+create table measurements (
+    run integer not null references runs,
+    name text not null,             -- the identifier of the quantity
+    value real not null
+) strict;
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,6 +179,7 @@ class Plan:
     nodes: int
     number: int
     options: tuple[tuple[str, float], ...] = ()
+    variant: str = ""
 
     def __str__(self) -> str:
         return f"{self.experiment} of {self.nodes} {self.system}, run {self.number}"
@@ -209,10 +222,11 @@ class Store:
     def _migrate(self, file: Path) -> None:
         if not self.rows("select 1 from sqlite_master"):
             self._execute_script(SCHEMA)
-        if self._read_format() == 1:
-            self._execute_script(_TO_FORMAT_2)
+        for old, script in enumerate((_TO_FORMAT_2, _TO_FORMAT_3), 1):
+            if self._read_format() == old:
+                self._execute_script(script)
         if (found := self._read_format()) != _FORMAT:
-            raise RapidError(f"{file} has the format {found}, not 1 or {_FORMAT}; name another file")
+            raise RapidError(f"{file} has the format {found}, not 1 to {_FORMAT}; name another file")
 
     def _execute_script(self, script: str) -> None:
         """Execute statements in the open transaction, which ``executescript`` would commit first."""
@@ -238,6 +252,7 @@ class Store:
             "nodes": plan.nodes,
             "number": plan.number,
             "options": json.dumps(dict(plan.options), sort_keys=True),
+            "variant": plan.variant,
             "begun": time.time(),
             "outcome": RUNNING,
         }
@@ -252,6 +267,7 @@ class Store:
         processes: Iterable[Process] = (),
         moments: Iterable[Moment] = (),
         hosts: Iterable[HostRecord] = (),
+        measurements: Mapping[str, float] | None = None,
     ) -> None:
         """Store the end of a run with all its measurements, in one transaction."""
         with self._db as db:
@@ -288,6 +304,8 @@ class Store:
                     for group, used in moment.usage.items()
                 ]
                 db.executemany("insert into samples values (?, ?, ?, ?, ?, ?)", samples)
+            for name, value in (measurements or {}).items():
+                _insert(db, "measurements", {"run": run, "name": name, "value": value})
             for host in hosts:
                 _insert(db, "hosts", {"run": run, **asdict(host)})
             db.execute(

@@ -146,7 +146,8 @@ async def _bind(options: Options, local: str | None) -> Rounds:
             with suppress(rapid.BindError):
                 await (cluster := rapid.Cluster(**addresses | given)).bind()
                 return Rounds(cluster, options)
-    await (cluster := rapid.Cluster(**{"listen": (wildcard, 0), "advertise": own} | given)).bind()
+    addresses = {"listen": (wildcard, 0), "advertise": own}
+    await (cluster := rapid.Cluster(**addresses | given)).bind()
     return Rounds(cluster, options)
 
 

@@ -85,6 +85,12 @@ def only(file: Path) -> Run:
     return run
 
 
+def read_measurements(file: Path) -> dict[str, dict[str, float]]:
+    """Return what a script has stored, by system."""
+    with Store(file) as store:
+        return {run.system: run.measurements for run in load(store)}
+
+
 def environment() -> dict[str, str]:
     """Return the environment of a process that imports from this checkout."""
     return {**os.environ, "PYTHONPATH": str(ROOT)}

@@ -74,46 +74,46 @@ def test_noise_counts_every_removal_and_the_time_until_the_last_return(tmp_path:
         return noise(only(file))
 
     whole = result(tmp_path / "whole", ((24.5, 3),))
-    assert (whole["healthy members removed by others"], whole["least size"]) == (1, 2)
-    assert (whole["whole again (1) or not (0)"], whole["seconds from the repair until whole"]) == (1, 4.5)
+    assert (whole["healthy_removed"], whole["least_size"]) == (1, 2)
+    assert (whole["is_whole"], whole["repair_seconds"]) == (1, 4.5)
     split = result(tmp_path / "split", ())
-    assert split["whole again (1) or not (0)"] == 0
-    assert "seconds from the repair until whole" not in split
+    assert split["is_whole"] == 0
+    assert "repair_seconds" not in split
 
 
 class TestBlame:
     def test_the_report_counts_the_removal_of_the_faulty_member_by_all(self, tmp_path: Path) -> None:
         found = values(tmp_path / "db", ((12.0, D),), ((13.0, D),), ((12.5, D),), ())
         assert fault_times(only(tmp_path / "db")) == [2.0, 3.0, 2.5]
-        assert found["only the faulty one removed, by all (1) or not (0)"] == 1
-        assert found["others that removed it, %"] == 100
-        assert found["seconds until all others removed it"] == 3.0
-        assert found["view changes of another, most"] == 1
-        assert found["healthy members removed by others"] == 0
+        assert found["is_exact"] == 1
+        assert found["removed_by"] == 100
+        assert found["removal_seconds"] == 3.0
+        assert found["fault_views"] == 1
+        assert found["healthy_removed"] == 0
         # three others share ten rings of each member
-        assert found["rings it holds of another, most"] >= 4
+        assert found["rings_held"] >= 4
 
     def test_the_report_counts_the_removal_of_a_healthy_member(self, tmp_path: Path) -> None:
         found = values(tmp_path / "db", ((12.0, D), (14.0, B)), ((13.0, D),), ((12.5, B), (13.0, D)), ())
-        assert found["only the faulty one removed, by all (1) or not (0)"] == 0
-        assert found["healthy members removed by others"] == 1
-        assert found["removals of healthy members"] == 2
-        assert found["view changes of another, most"] == 2
+        assert found["is_exact"] == 0
+        assert found["healthy_removed"] == 1
+        assert found["healthy_removals"] == 2
+        assert found["fault_views"] == 2
 
     def test_the_report_shows_that_not_all_have_removed_the_faulty_member(self, tmp_path: Path) -> None:
         found = values(tmp_path / "db", ((12.0, D),), (), ((12.5, D),), ((11.0, A), (12.0, A), (12.0, B)))
         assert fault_times(only(tmp_path / "db")) == [2.0, None, 2.5]
-        assert found["only the faulty one removed, by all (1) or not (0)"] == 0
-        assert found["others that removed it, %"] == pytest.approx(200 / 3)
-        assert "seconds until all others removed it" not in found
-        assert found["healthy members removed by others"] == 0, "what the struck one thinks stands apart"
-        assert found["healthy members removed by the faulty one"] == 2
+        assert found["is_exact"] == 0
+        assert found["removed_by"] == pytest.approx(200 / 3)
+        assert "removal_seconds" not in found
+        assert found["healthy_removed"] == 0, "what the struck one thinks stands apart"
+        assert found["removed_by_faulty"] == 2
 
     def test_removals_before_the_fault_do_not_count(self, tmp_path: Path) -> None:
         found = values(tmp_path / "db", ((9.0, B), (12.0, D)), ((13.0, D),), ((12.5, D),), ((9.0, C),))
-        assert found["only the faulty one removed, by all (1) or not (0)"] == 1
-        assert found["view changes of another, most"] == 1
-        assert found["healthy members removed by the faulty one"] == 0
+        assert found["is_exact"] == 1
+        assert found["fault_views"] == 1
+        assert found["removed_by_faulty"] == 0
 
     def test_a_fault_has_its_row_in_the_summary_and_its_curve_on_the_page(self, tmp_path: Path) -> None:
         with Store(tmp_path / "db") as store:
@@ -187,4 +187,4 @@ def test_a_member_whose_messages_are_all_lost_is_removed(tmp_path: Path) -> None
         (run,) = load(store)
     assert [moment.name for moment in run.moments] == ["released", "formed", "struck", "healed", "settled"]
     assert all(moment.bytes is None for moment in run.moments), "what loopback carried is nothing of theirs"
-    assert fault(run)["others that removed it, %"] == 100
+    assert fault(run)["removed_by"] == 100

@@ -1,10 +1,8 @@
 """Several experiments on one cluster are reported like separate runs."""
 
-from benchmarks.ratios import compare
 from rapid.bench.phases import split_sequences
 from rapid.bench.results import VALUES
 from rapid.bench.runs import load
-from rapid.bench.sections import sections
 from rapid.bench.store import FAILED, MISSING, OK, Plan, Process, Store
 
 from .fakes import ORIGIN, SETTLE, moment, process
@@ -47,15 +45,15 @@ def test_each_phase_has_only_its_own_members_views_and_costs(tmp_path):
         "bootstrap": 5, "idle": 5, "crash": 5, "freeze": 4, "churn": 3,
     }  # fmt: skip
     values = {name: VALUES[name](run) for name, run in phases.items()}
-    assert values["bootstrap"]["seconds until all see all"] == 2
-    assert values["bootstrap"]["distinct sizes"] == 2
-    assert round(values["bootstrap"]["CPU ms of a start"]) == 100
-    assert round(values["idle"]["CPU, % of a core"], 6) == 1
-    assert values["crash"]["seconds until all survivors agree"] == 1
-    assert values["crash"]["view changes of a survivor, most"] == 1
-    assert values["freeze"]["seconds until all survivors agree"] == 4
-    assert values["churn"]["seconds per restart"] == 3
-    assert values["churn"]["views per restart"] == 2
+    assert values["bootstrap"]["bootstrap_seconds"] == 2
+    assert values["bootstrap"]["bootstrap_sizes"] == 2
+    assert round(values["bootstrap"]["start_cpu_ms"]) == 100
+    assert round(values["idle"]["idle_cpu"], 6) == 1
+    assert values["crash"]["crash_seconds"] == 1
+    assert values["crash"]["crash_views"] == 1
+    assert values["freeze"]["crash_seconds"] == 4
+    assert values["churn"]["restart_seconds"] == 3
+    assert values["churn"]["restart_views"] == 2
 
 
 def test_a_failure_spoils_only_its_phase(tmp_path):
@@ -63,13 +61,3 @@ def test_a_failure_spoils_only_its_phase(tmp_path):
         store_lifecycle(store, fails_after=9)
         found = [(run.outcome, run.problem) for run in split_sequences(load(store))]
     assert found == [*[(OK, None)] * 3, (FAILED, "timed out"), (MISSING, "the cluster failed in freeze")]
-
-
-def test_a_ratio_divides_the_checkout_by_the_release(tmp_path):
-    with Store(tmp_path / "db") as store:
-        store_lifecycle(store, "rapid-release", cpu=4.0)
-        store_lifecycle(store, "rapid-embedded")
-        found = sections(load(store), compare_commits=False)
-    lines = [" ".join(line.split()) for line in compare(found, ["rapid-embedded", "rapid-release"], 5)]
-    assert "start: CPU ms 0.25 100 400" in lines
-    assert "kill: s 1.00 1 1" in lines

@@ -11,8 +11,9 @@ from rapid.bench import report
 from rapid.bench.origin import Origin
 from rapid.bench.plots import plots
 from rapid.bench.runs import load
-from rapid.bench.sections import Section, sections, spread
+from rapid.bench.sections import Section, sections
 from rapid.bench.store import FAILED, Plan, Store
+from rapid.bench.tables import spread
 from rapid.errors import RapidError
 
 from .fakes import ORIGIN, SETTLE, bootstrap_of_three, cold_bootstrap_of_three, missing, moment, process

@@ -53,17 +53,17 @@ def test_the_figures_of_a_bootstrap_follow_from_its_run(tmp_path: Path) -> None:
     run = only(tmp_path / "db")
     assert bootstrap_times(run) == [1.0, 2.0, 2.5]
     assert bootstrap(run) == {
-        "seconds until all see all": 2.5,
-        "distinct sizes": 3,
-        "CPU s, all together": 2.0,
-        "CPU ms of a start": 1000.0,
-        "CPU s, with the starts": 5.0,
-        "kB, all together": 5.0,
-        "packets, all together": 10,
+        "bootstrap_seconds": 2.5,
+        "bootstrap_sizes": 3,
+        "cpu_seconds": 2.0,
+        "start_cpu_ms": 1000.0,
+        "cpu_with_starts": 5.0,
+        "kilobytes": 5.0,
+        "packets": 10,
         # 5 s of the machine, less 1 s to read it and 2 s of the members, of 2 cores for 3 s
-        "others' CPU, % of the machine": pytest.approx(100 * 2 / 6),
-        "RSS, MB per member": 10.0,
-        "PSS, MB per member": 10.0,
+        "others_cpu": pytest.approx(100 * 2 / 6),
+        "rss_mb": 10.0,
+        "pss_mb": 10.0,
     }
 
 
@@ -73,15 +73,15 @@ def test_a_cold_bootstrap_counts_from_the_start_of_the_processes(tmp_path: Path)
     run = only(tmp_path / "db")
     assert cold_times(run) == [6.0, 7.0, 7.5]
     assert bootstrap_cold(run) == {
-        "seconds until all see all": 7.5,
-        "distinct sizes": 2,
+        "bootstrap_seconds": 7.5,
+        "bootstrap_sizes": 2,
         # all that they have ever used
-        "CPU s, all together": 5.0,
-        "kB, all together": 5.0,
-        "packets, all together": 10,
-        "others' CPU, % of the machine": pytest.approx(100 * 1 / 16),
-        "RSS, MB per member": 10.0,
-        "PSS, MB per member": 10.0,
+        "cpu_seconds": 5.0,
+        "kilobytes": 5.0,
+        "packets": 10,
+        "others_cpu": pytest.approx(100 * 1 / 16),
+        "rss_mb": 10.0,
+        "pss_mb": 10.0,
     }
 
 
@@ -95,7 +95,7 @@ def test_a_process_started_after_the_limit_counts_as_never_complete(tmp_path: Pa
         late, without = load(store)
     assert cold_times(late) == [1.0, None, None]
     assert cold_times(without) == [None, None, None]
-    assert "seconds until all see all" not in bootstrap_cold(late)
+    assert "bootstrap_seconds" not in bootstrap_cold(late)
 
 
 def test_a_process_that_never_started_counts_as_never_complete(tmp_path: Path) -> None:
@@ -105,7 +105,7 @@ def test_a_process_that_never_started_counts_as_never_complete(tmp_path: Path) -
         store.end(run, FAILED, "late", [process(0, (9.0, 1), (11.0, 4)), process(1)], moments)
     found = only(tmp_path / "db")
     assert bootstrap_times(found) == [1.0, None, None, None]
-    assert "seconds until all see all" not in bootstrap(found)
+    assert "bootstrap_seconds" not in bootstrap(found)
 
 
 def test_the_figures_of_a_crash_follow_from_its_run(tmp_path: Path) -> None:
@@ -122,10 +122,10 @@ def test_the_figures_of_a_crash_follow_from_its_run(tmp_path: Path) -> None:
     found = only(tmp_path / "db")
     assert crash_times(found) == [2.0, 1.0, 4.0]
     values = crash(found)
-    assert values["seconds until all survivors agree"] == 4.0
-    assert values["view changes of a survivor, most"] == 3
-    assert values["distinct sizes after"] == 2
-    assert values["CPU s, all together"] == 2.0
+    assert values["crash_seconds"] == 4.0
+    assert values["crash_views"] == 3
+    assert values["crash_sizes"] == 2
+    assert values["cpu_seconds"] == 2.0
 
 
 def test_idle_figures_are_per_member_and_second_and_share_a_servers_use(tmp_path: Path) -> None:
@@ -139,11 +139,11 @@ def test_idle_figures_are_per_member_and_second_and_share_a_servers_use(tmp_path
         ]
         store.end(run, OK, None, processes, moments)
     values = idle(only(tmp_path / "db"))
-    assert values["CPU, % of a core"] == pytest.approx(20.0)
-    assert values["B/s"] == 200
-    assert values["packets/s"] == 5
-    assert values["PSS, MB per member"] == 15
-    assert values["view changes"] == 1
+    assert values["idle_cpu"] == pytest.approx(20.0)
+    assert values["idle_bytes"] == 200
+    assert values["idle_packets"] == 5
+    assert values["pss_mb"] == 15
+    assert values["idle_views"] == 1
 
 
 def test_churn_counts_a_restarted_process_from_its_start(tmp_path: Path) -> None:
@@ -163,7 +163,7 @@ def test_churn_counts_a_restarted_process_from_its_start(tmp_path: Path) -> None
         ]
         store.end(run, OK, None, processes, moments)
     values = churn(only(tmp_path / "db"))
-    assert values["seconds per restart"] == 5.0
-    assert values["views per restart"] == 2
-    assert values["least size"] == 1
-    assert values["CPU s, all together"] == 1.75
+    assert values["restart_seconds"] == 5.0
+    assert values["restart_views"] == 2
+    assert values["least_size"] == 1
+    assert values["cpu_seconds"] == 1.75

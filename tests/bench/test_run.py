@@ -77,7 +77,7 @@ def test_a_cold_run_begins_before_its_processes_and_waits_for_none(tmp_path: Pat
         # all are started before any has joined, and the clock has begun before
         assert begun <= min(of_run)
         assert max(of_run) < min(at for process in run.members() for at, size in process.views if size == 4)
-        assert VALUES[run.experiment](run)["seconds until all see all"] >= max(of_run) - begun
+        assert VALUES[run.experiment](run)["bootstrap_seconds"] >= max(of_run) - begun
 
 
 @contextmanager
@@ -165,11 +165,11 @@ def test_simulated_runs_have_the_same_figures_as_real_ones(name: str, tmp_path: 
     values = VALUES[name](run)
     if name == "bootstrap":
         assert names == ["released", "formed", "settled"]
-        assert values["distinct sizes"] == len(run.sizes(0.0))
-        assert 0 < values["seconds until all see all"] < 30
+        assert values["bootstrap_sizes"] == len(run.sizes(0.0))
+        assert 0 < values["bootstrap_seconds"] < 30
     else:
         assert names == ["released", "formed", "killed", "agreed", "settled"]
-        assert values["view changes of a survivor, most"] == 1
+        assert values["crash_views"] == 1
         assert sum(process.killed is not None for process in processes) == 3
 
 

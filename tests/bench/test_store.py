@@ -93,6 +93,13 @@ def test_a_file_of_format_2_is_reported_with_its_hosts_and_without_its_spoiled_r
     assert "| b | 10.0.0.2 | Abacus | CPython 3.11 | 2 | 0.40 | 3.00 |" in summary
 
 
+def test_a_file_of_format_3_is_reported_with_the_measurements_of_a_script(tmp_path: Path) -> None:
+    with Store(Path(shutil.copy(Path(__file__).with_name("results-3.sqlite"), tmp_path))) as store:
+        summary = report.write(store, tmp_path, compare_commits=False)[1].read_text()
+    assert "| rapid 1 | 3 | 1 | 2.50 |" in summary
+    assert "| rapid kill | 3 | 1 | 5.50 | 1 |" in summary
+
+
 def test_a_failed_migration_leaves_a_file_of_format_1_unchanged(tmp_path: Path) -> None:
     file = tmp_path / "db"
     with closing(sqlite3.connect(file)) as db:

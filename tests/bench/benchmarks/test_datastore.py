@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -13,12 +11,13 @@ import pytest
 
 from benchmarks.applications import datastore
 from benchmarks.applications.datastore import partner
-from benchmarks.applications.figures import changes, gaps, rate, write_datastore
+from benchmarks.applications.figures import plot_datastore, summarize_datastore
 from benchmarks.applications.heartbeats import INTERVAL, TIMEOUT, Heartbeats, Message
+from benchmarks.output import DB
 from rapid.bench.checkout import ROOT
 from rapid.bench.network import obstacle
 from rapid.bench.rings import most_rings, rings
-from tests.bench.fakes import ORIGIN, environment
+from tests.bench.fakes import environment, read_measurements
 
 EVERYONE = [f"10.77.0.{number}:7400" for number in range(1, 17)]
 
@@ -105,27 +104,20 @@ def a_run(system: str) -> dict[str, Any]:
         "ended": 120.0,
         "leaders": leaders,
         "done": done,
+        "dropped": 9,
     }
 
 
 class TestFigure:
     def test_rate_changes_and_gaps_follow_from_a_run(self) -> None:
-        run = a_run("heartbeats")
-        assert rate(run, 100.0, 110.0) == 20
-        assert rate(run, 110.0, 120.0) == 16
-        assert changes(run) == 2
-        assert gaps(run) == pytest.approx([2.0])
+        found = summarize_datastore(a_run("heartbeats"))
+        assert (found["per_second_before"], found["per_second_after"], found["kept_percent"]) == (20, 16, 80)
+        assert found["serialiser_changes"] == 2
+        assert found["longest_gap_seconds"] == found["gap_seconds"] == pytest.approx(2.0)
 
-    def test_the_summary_has_a_row_for_each_system(self, tmp_path: Path) -> None:
-        results = {
-            "origin": asdict(ORIGIN),
-            "options": {"servers": 16},
-            "runs": [a_run("rapid"), a_run("heartbeats"), a_run("rapid"), a_run("heartbeats")],
-        }
-        figure, summary = write_datastore(results, tmp_path)
-        assert figure.read_text().count("seconds since the black hole") == 2
-        numbers = " | ".join(f"{number} ({number} to {number})" for number in (20, 16, 80, 2, 2, 2))
-        assert f"| rapid | 2 | {numbers} |" in summary.read_text()
+    def test_the_figure_has_a_panel_for_each_system(self, tmp_path: Path) -> None:
+        plot_datastore([a_run("rapid"), a_run("heartbeats")], tmp_path)
+        assert (tmp_path / "figure.svg").read_text().count("seconds since the black hole") == 2
 
 
 def test_without_root_rights_the_benchmark_names_the_problem(
@@ -139,7 +131,8 @@ def test_without_root_rights_the_benchmark_names_the_problem(
 
 @pytest.mark.network
 @pytest.mark.timeout(300)
-def test_a_black_hole_changes_the_views_of_heartbeats_and_not_of_rapid(tmp_path: Path) -> None:
+def test_a_black_hole_changes_the_views_of_heartbeats_and_not_of_rapid(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv(DB, str(tmp_path / "db"))
     if (reason := obstacle()) is not None:
         pytest.skip(f"no network to break: {reason}")
     command = [sys.executable, "-m", "benchmarks.applications.datastore", "--out", str(tmp_path)]
@@ -147,7 +140,7 @@ def test_a_black_hole_changes_the_views_of_heartbeats_and_not_of_rapid(tmp_path:
     command += ["--before", "3", "--after", "10"]
     done = subprocess.run(command, cwd=ROOT, env=environment(), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    runs = {run["system"]: run for run in json.loads((tmp_path / "results.json").read_text())["runs"]}
-    assert all(run["dropped"] > 0 for run in runs.values())
-    assert changes(runs["rapid"]) == 0
-    assert changes(runs["heartbeats"]) > 0
+    runs = read_measurements(tmp_path / "db")
+    assert all(run["dropped_packets"] > 0 for run in runs.values())
+    assert runs["rapid"]["serialiser_changes"] == 0
+    assert runs["heartbeats"]["serialiser_changes"] > 0

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import subprocess
 import sys
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -15,12 +13,13 @@ import pytest
 
 from benchmarks.applications import discovery
 from benchmarks.applications.balancer import http_address
-from benchmarks.applications.figures import last_reload, latencies, percentile, write_discovery
+from benchmarks.applications.figures import plot_discovery, summarize_discovery
 from benchmarks.applications.visitors import visit
+from benchmarks.output import DB, percentile
 from examples.service_discovery.backend import serve
 from rapid.bench.addresses import free_addresses
 from rapid.bench.checkout import ROOT
-from tests.bench.fakes import ORIGIN, environment
+from tests.bench.fakes import environment, read_measurements
 
 needs_nginx = pytest.mark.skipif(
     shutil.which("nginx", path=f"{os.environ.get('PATH', '')}:/usr/sbin") is None,
@@ -44,27 +43,18 @@ def a_run(system: str) -> dict[str, Any]:
 
 class TestFigure:
     def test_reloads_and_latencies_follow_from_a_run(self) -> None:
-        run = a_run("rapid")
-        assert last_reload(run) == 3.5
-        assert latencies(run, 100.0, 110.0) == [1.0] * 100
-        assert latencies(run, 110.0, 120.0)[-2:] == [1.0, 5000.0]
+        found = summarize_discovery(a_run("rapid"))
+        assert (found["reloads"], found["last_reload_seconds"], found["failed_requests"]) == (2, 3.5, 1)
+        assert (found["p99_before_ms"], found["p99_after_ms"], found["longest_after_ms"]) == (1, 1, 5000)
 
     def test_a_percentile_is_the_nearest_value_at_or_above_it(self) -> None:
         values = [float(value) for value in range(1, 101)]
         assert [percentile(values, percent) for percent in (1, 50, 99, 99.9, 100)] == [1, 50, 99, 100, 100]
         assert percentile([], 50) == 0
 
-    def test_the_summary_has_a_row_for_each_system_and_names_missing_ones(self, tmp_path: Path) -> None:
-        results = {
-            "origin": asdict(ORIGIN),
-            "options": {"backends": 30},
-            "runs": [a_run("rapid"), a_run("memberlist")],
-            "missing": ["missing: kinship: install Python"],
-        }
-        figure, summary = write_discovery(results, tmp_path)
-        assert figure.read_text().count("seconds since the failure") == 2
-        assert "| memberlist | 1 | 2 | 3.50 | 1 | 200 | 1 | 1 | 1 | 5,000 | 5,000 |" in summary.read_text()
-        assert "- missing: kinship: install Python" in summary.read_text()
+    def test_the_figure_has_a_panel_for_each_system(self, tmp_path: Path) -> None:
+        plot_discovery([a_run("rapid"), a_run("memberlist")], tmp_path)
+        assert (tmp_path / "figure.svg").read_text().count("seconds since the failure") == 2
 
 
 class TestVisits:
@@ -91,14 +81,14 @@ def test_a_missing_nginx_ends_the_benchmark_with_a_message(
 
 @needs_nginx
 @pytest.mark.timeout(180)
-def test_a_small_run_of_the_benchmark_writes_results_and_a_figure(tmp_path: Path) -> None:
+def test_a_small_run_of_the_benchmark_writes_results_and_a_figure(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv(DB, str(tmp_path / "db"))
     command = [sys.executable, "-m", "benchmarks.applications.discovery", "--out", str(tmp_path)]
     command += ["--peers", "rapid", "--backends", "4", "--failures", "1", "--rate", "20"]
     command += ["--settle", "0.5", "--before", "1", "--after", "8"]
     done = subprocess.run(command, cwd=ROOT, env=environment(), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    (run,) = json.loads((tmp_path / "results.json").read_text())["runs"]
-    assert len(run["done"]) == 180
-    assert 200 in {status for _, _, status in run["done"]}
-    assert {backends for _, backends in run["reloads"]} <= {3}
+    run = read_measurements(tmp_path / "db")["rapid"]
+    assert run["failed_requests"] < run["requests"] == 180
+    assert run["reloads"] <= 1
     assert (tmp_path / "figure.svg").exists()

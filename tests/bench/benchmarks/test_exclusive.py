@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -12,10 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from benchmarks.exclusive import faults
-from benchmarks.exclusive.figures import write_changes, write_faults
+from benchmarks.exclusive.figures import plot_faults, summarize_fault
 from benchmarks.exclusive.intervals import PAUSE, Interval, handovers, idle, intervals, overlap, overlaps
 from benchmarks.exclusive.record import BEGIN, END, STEP, Entry, Reader, Writer
-from tests.bench.fakes import ORIGIN
 
 INSTANTS = range(31)
 SPANS = st.lists(
@@ -94,28 +92,11 @@ def a_run(system: str) -> dict[str, Any]:
     return {"system": system, "packets": 7.0, "faults": {"stop": [100.0, 115.0]}, "work": work}
 
 
-class TestFigures:
-    def test_the_summary_has_the_seconds_with_two_workers_and_with_none(self, tmp_path: Path) -> None:
-        results = {
-            "origin": asdict(ORIGIN),
-            "options": {"members": 5},
-            "runs": [a_run("plain"), a_run("election"), a_run("plain")],
-        }
-        _, summary = write_faults(results, tmp_path)
-        assert "| singleton | 2 | 7 (7 to 7) | 1 (1 to 1) | 4 (4 to 4) |" in summary.read_text()
-        assert "| kazoo's Election | 1 | 7 | 1 | 4 |" in summary.read_text()
-
-    def test_a_kill_is_counted_from_the_removal_as_well(self, tmp_path: Path) -> None:
-        changes = [
-            {"kind": "join", "idle": [0.1, 0.3], "removed": None},
-            {"kind": "kill", "idle": [3.0], "removed": 0.75},
-        ]
-        results = {"origin": asdict(ORIGIN), "options": {}, "changes": changes, "overlap": 0.0}
-        _, summary = write_changes(results, tmp_path)
-        table = summary.read_text()
-        assert "| join | 1 | 2 | 100 | 300 | 300 |" in table
-        assert "| all planned |  | 2 | 100 | 300 | 300 |" in table
-        assert "| kill, from the removal on |  | 1 | 2250 | 2250 | 2250 |" in table
+def test_a_fault_is_summarized_by_the_seconds_with_two_workers_and_with_none(tmp_path: Path) -> None:
+    found = summarize_fault(a_run("plain"), "stop")
+    assert found == {"nobody_seconds": 4, "two_seconds": 1, "packets_per_second": 7}
+    plot_faults([a_run("plain"), a_run("election")], tmp_path)
+    assert "Election" in (tmp_path / "figure.svg").read_text()
 
 
 def test_without_root_rights_the_benchmark_names_the_problem(

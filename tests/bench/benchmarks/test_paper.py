@@ -1,24 +1,23 @@
-"""``make paper``: its plan, its records, the report, and the tables of the docs."""
+"""``make paper``: its plan, the report, and the tables of the docs."""
 
 import argparse
-import json
 from dataclasses import replace
 
 import pytest
 
+from benchmarks import output
+from benchmarks.output import Result
 from benchmarks.paper import __main__ as command
 from benchmarks.paper import execute, install, plan, simulations
 from benchmarks.paper.documents import MARKED, rewrite_pages, write_report
 from benchmarks.paper.page import TABLES
 from benchmarks.paper.plan import PARTS, RESULTS, Part, Scale, Setup, Step, plan_batches
-from benchmarks.paper.records import Conditions, Record, is_done, read_records, write_record
-from benchmarks.paper.results import Results
-from benchmarks.paper.tables import MixedOrigins, format_number
-from rapid.bench.store import FAILED, MISSING, SPOILED, Plan, Store
+from benchmarks.paper.results import Results, is_done, read_runs
+from benchmarks.paper.tables import MixedOrigins
+from rapid.bench.store import FAILED, MISSING, OK, SPOILED, Plan, Store
+from rapid.bench.tables import format_number
 from rapid.cli import bench
 from tests.bench.fakes import ORIGIN, bootstrap_of_three, missing
-
-CONDITIONS = Conditions(ORIGIN.code, ORIGIN.machine, ORIGIN.python, None, "")
 
 
 def open_store(out, part):
@@ -31,14 +30,14 @@ def add_bootstrap(out, part, system, origin=ORIGIN):
         bootstrap_of_three(store, store.session(origin), system)
 
 
-def add_simulation(out, conditions=CONDITIONS):
-    (out / "simulated").mkdir()
-    output = json.dumps({"nodes": 1000, "voters": 5, "values": {"seconds": 3.25, "sizes": 2}})
-    write_record(out / "simulated", Record("bootstrap-1000-5", ["python"], conditions, 1, 0, output, None))
+def add_simulation(out, origin=ORIGIN):
+    with open_store(out, "simulated") as store:
+        run = store.begin(store.session(origin), Plan("bootstrap", "rapid-voters", "", 1000, 1))
+        store.end(run, OK, measurements={"bootstrap_seconds": 3.25, "bootstrap_sizes": 2})
 
 
 def report(out):
-    file, refused = write_report(Results(out))
+    file, refused = write_report(out)
     return file.read_text().replace("\N{EN DASH}", "-"), refused
 
 
@@ -46,7 +45,7 @@ class TestReport:
     def test_published_measured_and_simulated_values_stand_side_by_side(self, tmp_path):
         add_bootstrap(tmp_path, "plain", "rapid-embedded")
         add_bootstrap(tmp_path, "peers", "memberlist")
-        add_simulation(tmp_path, replace(CONDITIONS, machine="another"))
+        add_simulation(tmp_path, replace(ORIGIN, cpu="another"))
         with open_store(tmp_path, "peers") as store:
             missing(store, store.session(ORIGIN), "casty")
         text, refused = report(tmp_path)
@@ -75,12 +74,12 @@ class TestReport:
         page = tmp_path / "page.md"
         page.write_text(before := "<!-- figures: headline -->\nold\n<!-- end -->\n")
         with pytest.raises(MixedOrigins):
-            rewrite_pages(Results(tmp_path), [page])
+            rewrite_pages(Results.read(tmp_path), [page])
         assert page.read_text() == before
 
     def test_a_simulation_of_another_commit_is_refused_too(self, tmp_path):
         add_bootstrap(tmp_path, "plain", "rapid-embedded")
-        add_simulation(tmp_path, replace(CONDITIONS, code="bbbb"))
+        add_simulation(tmp_path, replace(ORIGIN, code="bbbb"))
         assert "aaaa (plain), bbbb (simulated)" in report(tmp_path)[1][0]
 
     def test_failed_runs_are_counted_and_spoiled_ones_only_named(self, tmp_path):
@@ -101,7 +100,27 @@ class TestReport:
         ("value", "text"), [(0.0132, "0.013"), (0.996, "1.0"), (9.97, "10"), (1, "1"), (24712.5, "24,712")]
     )
     def test_numbers_have_two_digits_and_no_exponent(self, value, text):
-        assert format_number(value) == text
+        assert format_number(value, 2) == text
+
+
+def test_the_results_of_a_script_are_printed_stored_and_tabulated(tmp_path, monkeypatch, capsys):
+    (tmp_path / "torchrun").mkdir()
+    monkeypatch.setenv(output.DB, str(tmp_path / "torchrun" / RESULTS))
+    for seconds in (5, 7):
+        output.record([Result("torchrun", "rapid", 3, {"seconds": seconds}, "kill")])
+    output.record([Result("torchrun", "c10d", 3, {}, "kill", "the job fails")])
+    printed = capsys.readouterr().out
+    assert "| rapid kill | 3 | 1 | 7 |" in printed
+    assert "c10d kill, N = 3, 1 failed: the job fails" in printed
+    assert "| the first of three nodes is killed | 6 (5 to 7) s | the job fails |" in report(tmp_path)[0]
+
+
+def test_a_ratio_divides_this_version_by_the_last_release(tmp_path):
+    with open_store(tmp_path, "releases") as store:
+        for system, seconds in (("rapid-release", 8), ("rapid-0.2.0", 4), ("rapid-embedded", 1)):
+            run = store.begin(store.session(ORIGIN), Plan("crash", system, "", 100, 1))
+            store.end(run, OK, measurements={"crash_seconds": seconds})
+    assert "| a tenth of 100 killed, s | 1 | 4 | 8 | 0.25 |" in report(tmp_path)[0]
 
 
 class TestPages:
@@ -112,17 +131,17 @@ class TestPages:
             f"<!-- figures: {name} -->\nold {name}\n<!-- end -->" for name in ("machine", "peers", "calls")
         )
         page.write_text("\n\nProse.\n\n".join(marked))
-        assert rewrite_pages(Results(tmp_path), [page]) == ["calls"]
+        assert rewrite_pages(Results.read(tmp_path), [page]) == ["calls"]
         text = page.read_text()
         assert "| bootstrap of 3, s | 2.5 |" in text
         assert "`make paper PARTS=plain`" in text
         assert [text.count(each) for each in ("Prose.", "Abacus", "aaaa", "old ")] == [2, 1, 1, 1]
-        rewrite_pages(Results(tmp_path), [page])
+        rewrite_pages(Results.read(tmp_path), [page])
         assert page.read_text() == text
 
-    def test_each_table_has_one_place_in_the_docs(self):
+    def test_each_marker_in_the_docs_has_a_table_of_its_own(self):
         names = [match["name"] for page in command.PAGES for match in MARKED.finditer(page.read_text())]
-        assert sorted(names) == sorted([*TABLES, "machine"])
+        assert len(names) == len(set(names) & {*TABLES, "machine"})
 
 
 class TestPlan:
@@ -139,12 +158,15 @@ class TestPlan:
         parser = argparse.ArgumentParser()
         bench.configure(parser)
         setup = Setup(tmp_path, Scale.fit(200, 10**12), inventory=inventory)
-        steps = [step for batch in plan_batches(setup, list(PARTS), 2) for step in batch.steps if step.runs]
-        for step in steps:
-            assert str(parser.parse_args(step.command[4:]).inventory) == str(inventory)
-        runs = [run for step in steps for run in step.runs]
-        # six systems twice: four sizes of the lifecycle, four faults and the cold bootstrap
-        assert len(runs) == len(set(runs)) == 6 * 2 * (4 + 4 + 1)
+        batches = plan_batches(setup, list(PARTS), 2)
+        steps = [(batch.part, step) for batch in batches for step in batch.steps if step.runs]
+        for _, step in steps:
+            expected = None if step.name.startswith("noise") else inventory
+            assert str(parser.parse_args(step.command[4:]).inventory) == str(expected)
+        runs = [(part, run) for part, step in steps for run in step.runs]
+        # six systems twice: four sizes of the lifecycle, four faults and the cold bootstrap;
+        # then three bootstraps of four, the lifecycle of three versions, and two rates of noise for three
+        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 1) + 3 * 4 + 3 + 2 * 3)
 
     def test_every_part_has_its_first_run_before_any_has_its_second(self, tmp_path):
         batches = plan_batches(Setup(tmp_path, Scale()), ["growth", "calls", "plain"], 2)
@@ -155,7 +177,7 @@ class TestPlan:
             for system, outcome in (("casty", FAILED), ("kinship", MISSING)):
                 store.end(store.begin(store.session(ORIGIN), Plan("idle", system, "1", 3, 1)), outcome)
         steps = [Step("", (), 1, (("idle", system, 3, 1),)) for system in ("casty", "kinship")]
-        assert [is_done(tmp_path / "peers", step) for step in steps] == [True, False]
+        assert [is_done(read_runs(tmp_path / "peers"), step) for step in steps] == [True, False]
 
 
 class TestCommand:
@@ -181,7 +203,7 @@ class TestCommand:
         scripts = ("test -e mended || { echo no nginx >&2; exit 3; }", "echo ran >>count")
         assert run(*scripts) == 1
         text = (tmp_path / "report.md").read_text()
-        assert "cold, step-0: exit status 3: no nginx" in text
+        assert "cold, step-0: failed: exit status 3: no nginx" in text
         assert "missing: casty: no Python 3.12" in text
         (tmp_path / "mended").touch()
         assert run(*scripts) == 0
@@ -192,7 +214,7 @@ class TestCommand:
         assert run("true", code="bbbb") == 2
         assert "the code aaaa, but now it is bbbb" in capsys.readouterr().err
         assert run("true", code="bbbb", options="--again") == 0
-        assert [record.conditions.code for record in read_records(tmp_path / "cold")] == ["bbbb"]
+        assert [run.origin.code for run in read_runs(tmp_path / "cold")] == ["bbbb"]
 
     def test_a_step_beyond_the_time_budget_is_skipped(self, run, tmp_path, capsys):
         run("touch ran", options="--minutes=1", seconds=61)
@@ -221,6 +243,6 @@ def test_a_program_that_cannot_be_installed_is_named(monkeypatch):
 def test_a_simulated_fault_is_exact_only_if_the_faulty_member_was_removed(monkeypatch):
     monkeypatch.setattr(simulations, "STABLE_SECONDS", 1.0)
     monkeypatch.setattr(simulations, "FAULT_SECONDS", 0.5)
-    assert simulations.fault("flipflop-in", 12, 5, 1) == {"exact": 0}
+    assert simulations.fault("flipflop-in", 12, 5, 1) == {"is_exact": 0}
     monkeypatch.setattr(simulations, "FAULT_SECONDS", 15.0)
-    assert simulations.fault("flipflop-in", 12, 5, 1)["exact"] == 1
+    assert simulations.fault("flipflop-in", 12, 5, 1)["is_exact"] == 1

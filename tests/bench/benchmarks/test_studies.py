@@ -16,8 +16,8 @@ def lines_of(*command: str) -> list[str]:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="memory is read from /proc")
 def test_the_benchmark_without_the_library_measures_both_paces() -> None:
-    table = lines_of("benchmarks.floor", "--nodes", "3", "--runs", "1", "--settle", "0", "--window", "1")[4:]
-    rows = [[float(cell) for cell in line.split("|")[1:-1]] for line in table]
-    assert [row[:2] for row in rows] == [[2, 5], [10, 2]]
-    for _, _, listening, start, _, _, pss in rows:
-        assert min(listening, start, pss) > 0
+    lines = lines_of("benchmarks.floor", "--nodes", "3", "--runs", "1", "--settle", "0", "--window", "1")
+    rows = [line.split(" | ") for line in lines if line.startswith("| grpc")]
+    assert [row[0] for row in rows] == ["| grpc probes", "| grpc keepalive"]
+    for _, _, _, listening, start, _, _, pss, _ in rows:
+        assert min(float(cell.replace(",", "")) for cell in (listening, start, pss)) > 0

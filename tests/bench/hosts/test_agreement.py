@@ -19,10 +19,10 @@ from .lab import HOSTS, Benchmark, Lab
 pytestmark = pytest.mark.many_hosts
 
 SECONDS = {
-    "bootstrap": "seconds until all see all",
-    "crash": "seconds until all survivors agree",
-    "loss-in": "seconds until all others removed it",
-    "loss-out": "seconds until all others removed it",
+    "bootstrap": "bootstrap_seconds",
+    "crash": "crash_seconds",
+    "loss-in": "removal_seconds",
+    "loss-out": "removal_seconds",
 }
 
 
@@ -85,7 +85,7 @@ def test_loss_agrees_with_one_machine(lab: Lab, tmp_path: Path) -> None:
     for experiment, (one, many) in pairs.items():
         one.finish()
         many.finish()
-        assert set(values(many, experiment, "only the faulty one removed, by all (1) or not (0)")) == {1}
+        assert set(values(many, experiment, "is_exact")) == {1}
         assert_agreement(one, many, experiment)
 
 
@@ -123,5 +123,5 @@ def test_a_local_host_and_a_plain_user_run_the_other_experiments(lab: Lab, tmp_p
     assert set(rows(many, "select name, address from hosts where name = 'here'")) == {
         ("here", lab.controller.address)
     }
-    assert values(many, "idle", "B/s")[0] > 0
-    assert values(many, "idle", "RSS, MB per member")[0] > 10
+    assert values(many, "idle", "idle_bytes")[0] > 0
+    assert values(many, "idle", "rss_mb")[0] > 10
