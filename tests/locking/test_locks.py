@@ -270,14 +270,14 @@ async def test_a_thread_shares_the_block_of_an_event_loop():
         with locks.hold_blocking("x", timeout=seconds) as held:
             return held.token
 
-    async with rapid.Cluster("127.0.0.1:0", settings=rapid.Settings.local()) as cluster:
-        async with rapid.locks(cluster) as locks:
-            async with locks.hold("x", timeout=60) as held:
-                with pytest.raises(rapid.WaitTimeout):
-                    await asyncio.to_thread(take, 0)
-            assert await asyncio.to_thread(take, 60) > held.token
-            with pytest.raises(rapid.StateError, match="event loop"):
-                take(0)
+    cluster = rapid.Cluster("127.0.0.1:0", settings=rapid.Settings.local())
+    async with cluster, rapid.locks(cluster) as locks:
+        async with locks.hold("x", timeout=60) as held:
+            with pytest.raises(rapid.WaitTimeout):
+                await asyncio.to_thread(take, 0)
+        assert await asyncio.to_thread(take, 60) > held.token
+        with pytest.raises(rapid.StateError, match="event loop"):
+            take(0)
 
 
 def test_tokens_of_locks_are_fencing_tokens():
