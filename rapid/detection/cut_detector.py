@@ -176,9 +176,6 @@ class CutDetector:
         """The subjects between the watermarks, in the order in which they became unstable."""
         return [self._subjects[process] for process in self._unstable]
 
-    def is_unstable(self, reports: SubjectReports) -> bool:
-        return self._key_of(reports) in self._unstable
-
     def undecided(self, process: Process) -> SubjectReports | None:
         """Return the reports of a subject that is reported on ``l`` rings or more, but not on ``h``."""
         reports = self._subjects.get(process)

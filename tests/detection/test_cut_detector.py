@@ -449,8 +449,8 @@ def test_reports_by_faulty_members_alone_are_not_echoed_until_others_report() ->
 
     reports = next(reports for reports in said if len(well(reports)) >= 3)
     detector.suppress(reports)
-    assert not detector.is_unstable(reports)
+    assert reports not in detector.unstable
     for watcher in well(reports)[:3]:
         detector.add(down(view, watcher, reports.subject))
-    assert detector.is_unstable(reports)
+    assert reports in detector.unstable
     assert detector.propose() is None

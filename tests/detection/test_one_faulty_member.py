@@ -76,7 +76,7 @@ def who_goes(view: Configuration, alerts: Iterable[Alert], h: int = H, low: int 
             for observer in dict.fromkeys(reports.ring_observers):
                 detector.add(report(view, observer, subject, AlertReason.REINFORCED))
                 look()
-            if detector.is_unstable(reports):
+            if reports in detector.unstable:
                 detector.expire(reports)
                 look()
     return gone

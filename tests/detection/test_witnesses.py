@@ -245,9 +245,7 @@ def test_an_update_or_a_join_waits_for_its_observers_like_a_removal() -> None:
     detector.add(Alert(None, update, Status.UPDATED, 0b111))
     detector.add(Alert(None, member(9), Status.UP, 0b111))
     assert [reports.subject for reports in detector.unstable] == [update, member(9)]
-    assert all(
-        detector.is_unstable(reports) and detector.is_actionable(reports) for reports in detector.unstable
-    )
+    assert all(detector.is_actionable(reports) for reports in detector.unstable)
     detector.add(Alert(None, update, Status.UPDATED, (1 << K) - 1))
     detector.add(Alert(None, member(9), Status.UP, (1 << K) - 1))
     cut = detector.propose()
