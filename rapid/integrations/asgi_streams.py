@@ -68,14 +68,11 @@ class Client:
             await respond(self.scope, self._send, 413, f"The body is larger than {self._body_limit} bytes.")
         elif not kind and how == FAILED:
             await respond(self.scope, self._send, 500, "Internal Server Error")
-        elif self.scope["type"] == "websocket":
-            if kind in ("", "websocket.accept", "websocket.send"):
-                code, reason = (
-                    (_INTERNAL_ERROR, "") if how == FAILED else (_SERVICE_RESTART, "the shard moved")
-                )
-                await self._send({"type": "websocket.close", "code": code, "reason": reason})
-        elif not kind:
+        elif not kind:  # also for a WebSocket: closing its handshake means 403, after which clients give up
             await respond(self.scope, self._send, 504, "The request may have been executed.", UNKNOWN)
+        elif kind in ("websocket.accept", "websocket.send"):
+            code, reason = (_INTERNAL_ERROR, "") if how == FAILED else (_SERVICE_RESTART, "the shard moved")
+            await self._send({"type": "websocket.close", "code": code, "reason": reason})
         elif self._is_events and how != FAILED and last.get("more_body", kind == "http.response.start"):
             # clients of events reconnect; another response stays unfinished, so its client sees an error
             await self._send({"type": "http.response.body"})

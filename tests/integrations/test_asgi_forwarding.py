@@ -48,6 +48,11 @@ def add_routes(replica):  # noqa: C901 - one function for each route
         await websocket.accept()
         await asyncio.Future()
 
+    @app.websocket("/t/{key}/ws/undecided")
+    async def undecided(websocket: WebSocket):
+        events.append("handshake")
+        await asyncio.Future()
+
     @app.websocket("/t/{key}/ws/denied")
     async def denied(websocket: WebSocket):
         await websocket.send_denial_response(JSONResponse("no", 401))
@@ -118,6 +123,15 @@ async def test_websockets_pass_whole_and_in_order(network):
         await b.stop()
         assert (await socket.next())["code"] == 1012
         assert await stream.next() == {"type": "http.response.body"}
+
+
+@virtual
+async def test_a_handshake_that_loses_its_owner_gets_a_status_that_clients_retry(network):
+    async with pair(network) as (a, b, path):
+        sockets = [connect(replica, "websocket", f"{path}/ws/undecided") for replica in (a, b)]
+        await network.until(lambda: b.events.count("handshake") == 2)
+        await b.stop()
+        assert [(await socket.next()).get("status") for socket in sockets] == [504, 504]
 
 
 @virtual
