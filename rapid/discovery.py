@@ -193,6 +193,10 @@ def file(path: str | os.PathLike[str]) -> SeedProvider:
         raise SettingsError("seeds", f"{path!r} is not a path; give the file that lists the seeds")
 
     def read() -> bytes:
+        if Path(path).is_dir():
+            raise EndpointError(
+                f"{os.fspath(path)} is a directory; use discovery.directory or --seed-directory"
+            )
         with Path(path).open("rb") as opened:
             return opened.read(_SIZE_LIMIT + 1)
 

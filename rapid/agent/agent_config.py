@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from rapid.discovery import SeedProvider
     from rapid.transport.tls import TLS
 
-SEEDS = ("seeds", "seed_dns", "seed_srv", "seed_file", "seed_command")
+SEEDS = ("seeds", "seed_dns", "seed_srv", "seed_file", "seed_command", "seed_directory")
 """The fields that set the seeds. Only one of them may be used."""
 
 
@@ -39,6 +39,7 @@ class AgentConfig:
     seed_srv: str | None = None
     seed_file: str | None = None
     seed_command: tuple[str, ...] = ()
+    seed_directory: str | None = None
     metadata: Mapping[str, str] = field(default_factory=dict)
     votes: bool = True
     settings: Mapping[str, str | float] = field(default_factory=dict)
@@ -111,7 +112,7 @@ class AgentConfig:
         return _endpoint("advertise", self.advertise)
 
     def _seeds(self) -> tuple[Endpoint, ...] | SeedProvider:
-        from rapid.discovery import command, dns, file, srv
+        from rapid.discovery import command, directory, dns, file, srv
         from rapid.runtime.seeds import as_seeds
 
         given = [name for name in SEEDS if getattr(self, name)]
@@ -124,6 +125,8 @@ class AgentConfig:
             return srv(self.seed_srv)
         if self.seed_file:
             return file(self.seed_file)
+        if self.seed_directory:
+            return directory(self.seed_directory)
         if self.seed_command:
             # cloud tools print hosts without ports, and members usually share one port
             port = _endpoint("listen", self.listen or "").port

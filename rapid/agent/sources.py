@@ -32,7 +32,7 @@ FILE_LIMIT = 1 << 20
 Warn = Callable[[str], None]
 
 _FIELDS = AgentConfig.__dataclass_fields__
-_PATHS = ("seed_file", "state", "tls_ca", "tls_certificate", "tls_key", "placement")
+_PATHS = ("seed_file", "seed_directory", "state", "tls_ca", "tls_certificate", "tls_key", "placement")
 _BY_TYPE: dict[str, Reader] = {"bool": values.read_bool, "int": values.read_int}
 _READERS: dict[str, Reader] = {
     **{

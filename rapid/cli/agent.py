@@ -172,6 +172,13 @@ def _configure_seeds(seeds: argparse._MutuallyExclusiveGroup) -> None:
         help="join through the members in a file, one HOST:PORT a line; # starts a comment",
     )
     seeds.add_argument(
+        "--seed-directory",
+        action=_LastSeeds,
+        default=SUPPRESS,
+        metavar="DIRECTORY",
+        help="register in a directory, and join the members of this host that have registered there",
+    )
+    seeds.add_argument(
         "--seed-command",
         action=_LastSeeds,
         default=SUPPRESS,

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from rapid import Cluster, Endpoint, Settings, SettingsError
+from rapid import Cluster, Endpoint, EndpointError, Settings, SettingsError, discovery
 from rapid.agent.agent_config import AgentConfig
 from rapid.agent.sources import configured
 from rapid.cli.agent import configure, given
@@ -257,3 +257,20 @@ def test_a_refusal_names_the_cause(read, arguments, sources, error):
 async def test_a_seed_command_defaults_to_the_own_port(read, arguments, sources):
     found, _ = read("--listen", "a:1", *arguments, **sources)
     assert await found._seeds()() == [Endpoint("b", 1), Endpoint("c", 2)]
+
+
+@pytest.mark.parametrize("source", ["flag", "variable"])
+async def test_a_seed_directory_finds_the_workers_that_have_registered(read, tmp_path, source):
+    path = tmp_path / "members"
+    arguments = ("--seed-directory", str(path)) if source == "flag" else ()
+    found, _ = read(
+        "--listen",
+        "127.0.0.1:0",
+        "--no-vote",
+        *arguments,
+        **({} if arguments else {"RAPID_SEED_DIRECTORY": str(path)}),
+    )
+    async with Cluster("127.0.0.1:0", seeds=discovery.directory(path)) as worker, found.cluster() as agent:
+        assert agent.view.cluster_id == worker.view.cluster_id
+    with pytest.raises(EndpointError, match="--seed-directory"):
+        await discovery.file(path)()
