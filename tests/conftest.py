@@ -11,9 +11,8 @@ import pytest
 from hypothesis import Phase, settings
 
 from rapid.log import log
+from tests.support.combinations import few
 from tests.transport.names import Names
-
-from .combinations import few
 
 pytest_plugins = ["rapid.testing.fixtures"]
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import ast
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
+from tests.support.processes import run_python
 
 PACKAGE = Path(__file__).parent.parent / "rapid"
 
@@ -181,8 +181,7 @@ def loaded_by(modules: list[str], path: Path) -> list[str]:
         f"for module in {modules!r}: importlib.import_module(module)\n"
         f"print(*sorted(set({LOADS_NONE_OF!r}) & (set(sys.modules) - before)))\n"
     )
-    command = [sys.executable, "-c", program]
-    done = subprocess.run(command, cwd=path, capture_output=True, text=True, check=False)
+    done = run_python("-c", program, cwd=path, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout.split()
 

@@ -8,10 +8,7 @@ import inspect
 import math
 import queue
 import signal
-import subprocess
-import sys
 import threading
-import time
 import traceback
 import types
 from collections.abc import Callable, Generator, Iterator
@@ -23,7 +20,9 @@ from structlog.testing import capture_logs
 import rapid
 from rapid import Change, Settings, View, ViewChange, blocking
 from rapid.runtime.options import Options
-from tests.internals import feed_of, member_of
+from tests.support.internals import feed_of, member_of
+from tests.support.processes import run_python
+from tests.support.waiting import wait_until
 
 ANY = "127.0.0.1:0"
 
@@ -31,14 +30,7 @@ ANY = "127.0.0.1:0"
 @pytest.fixture(autouse=True)
 def nothing_is_left_behind() -> Iterator[None]:
     yield
-    until(lambda: not any(thread.name.startswith("rapid") for thread in threading.enumerate()))
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 45
-    while not condition():
-        assert time.monotonic() < deadline, "it did not come true"
-        time.sleep(0.005)
+    wait_until(lambda: not any(thread.name.startswith("rapid") for thread in threading.enumerate()))
 
 
 def member(*seeds: blocking.Cluster, **settings: float) -> blocking.Cluster:
@@ -191,7 +183,7 @@ def test_subscribers_are_called_on_threads_of_their_own() -> None:
             assert told.get(timeout=10) == (2, "rapid subscriber")
             end()
         a.wait_for(predicate=lambda view: view.version == 3, timeout=10)
-        until(lambda: len(late) == 3)
+        wait_until(lambda: len(late) == 3)
         end()
     assert told.empty()
     assert {log["event"] for log in logs if log["log_level"] == "error"} == {"a subscriber's callback failed"}
@@ -314,7 +306,7 @@ def test_ctrl_c_interrupts_a_blocking_call(blocked: str) -> None:
     main = threading.get_ident()
 
     def interrupt() -> None:
-        until(lambda: b.stats["streams_failed"] if blocked == "start" else feed_of(b).awaited)
+        wait_until(lambda: b.stats["streams_failed"] if blocked == "start" else feed_of(b).awaited)
         signal.pthread_kill(main, signal.SIGINT)
 
     thread = threading.Thread(target=interrupt)
@@ -381,15 +373,13 @@ os.wait()
 
 
 def test_each_forked_worker_can_start_a_member_of_its_own() -> None:
-    command = [sys.executable, "-c", PREFORK]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=40, check=False)
+    done = run_python("-c", PREFORK, timeout=40, check=False)
     assert done.stdout == "1\n", done.stderr
 
 
 def test_after_a_fork_every_call_of_an_inherited_member_raises() -> None:
     # a fork of a process with threads is warned of by newer Pythons, and is what this is about
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORK]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=40, check=False)
+    done = run_python("-W", "ignore::DeprecationWarning", "-c", FORK, timeout=40, check=False)
     assert done.stdout.split("\n") == [
         "start",
         "leave",

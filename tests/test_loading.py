@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
 import pytest
+
+from tests.support.processes import run_python
 
 NAMES = "import rapid"
 STARTED = """
@@ -76,9 +75,7 @@ def loaded(program: str, names: tuple[str, ...]) -> list[str]:
         f"{program}\n"
         f"print(*sorted(set({names!r}) & (set(sys.modules) - before)))\n"
     )
-    done = subprocess.run(
-        [sys.executable, "-c", observed], capture_output=True, text=True, check=False, timeout=50
-    )
+    done = run_python("-c", observed, timeout=50, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout.split()
 

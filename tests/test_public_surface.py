@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
 import rapid
+from tests.support.processes import run_python
 
 
 def test_dir_lists_the_public_names_and_no_others() -> None:
@@ -26,5 +24,5 @@ def test_every_public_error_derives_from_rapid_error() -> None:
 
 def test_importing_the_package_loads_no_grpc_and_no_protobuf() -> None:
     code = "import rapid, sys; print([m for m in sys.modules if m.split('.')[0] in ('grpc', 'google')])"
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    done = run_python("-c", code)
     assert done.stdout.strip() == "[]"

@@ -16,6 +16,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.processes import run_command, started
+
 ASYNCIO = """
 import asyncio
 
@@ -192,7 +194,7 @@ def run(program: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:
     plain = {
         name: value for name, value in os.environ.items() if not name.startswith(("GRPC_", "PYTHON"))
     } | {"PYTHONPATH": str(Path(__file__).parents[1])}
-    return subprocess.run(command, capture_output=True, timeout=55, check=False, env=plain)
+    return run_command(*command, timeout=55, env=plain, text=False, check=False)
 
 
 @pytest.mark.parametrize("program", [ASYNCIO, BLOCKING], ids=["asyncio", "blocking"])
@@ -236,7 +238,7 @@ def test_nothing_is_printed_when_tls_handshakes_fail(tmp_path: Path) -> None:
 
 def test_an_agent_prints_its_reports_and_nothing_on_standard_error() -> None:
     command = [sys.executable, "-m", "rapid", "agent", "--json", "--listen", "127.0.0.1:0"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as agent:
+    with started(*command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as agent:
         assert agent.stdout is not None
         assert agent.stderr is not None
         reports: list[dict[str, Any]] = []
@@ -245,5 +247,5 @@ def test_an_agent_prints_its_reports_and_nothing_on_standard_error() -> None:
         agent.send_signal(signal.SIGTERM)
         reports += map(json.loads, agent.stdout)
         assert agent.stderr.read() == ""
-    assert agent.returncode == 0
+        assert agent.wait() == 0
     assert reports

@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
@@ -21,6 +21,8 @@ from rapid import BindError, Endpoint
 from rapid.agent import admin as admin_module
 from rapid.agent import connections
 from rapid.agent.server import bound, most_connections, serving
+from tests.support.processes import started
+from tests.support.waiting import until
 
 from .stub import Stub, member
 from .test_admin import JSON, Stream, get, post
@@ -73,11 +75,6 @@ def stub() -> Stub:
     stub.stats.clear()
     stub.change([member(0)])
     return stub
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():  # noqa: ASYNC110 - a count has no event
-        await asyncio.sleep(0.005)
 
 
 @pytest.mark.parametrize("data", [b"", HALF, b"POST /leave HTTP/1.1\r\nHost: localhost\r\nContent-Le"])
@@ -293,21 +290,17 @@ asyncio.run(main())
 
 
 def test_running_out_of_descriptors_floods_nothing_and_passes() -> None:
-    process = subprocess.Popen(
-        [sys.executable, "-c", EXHAUSTED],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-    )
-    assert process.stdout is not None
-    port = int(process.stdout.readline())
-    held = [socket.create_connection(("127.0.0.1", port)) for _ in range(64)]
-    assert process.stdout.readline() == b"exhausted\n"
-    for one in held:
-        one.close()
-    with socket.create_connection(("127.0.0.1", port)) as again:
-        again.sendall(WHOLE)
-        assert again.recv(100).startswith(b"HTTP/1.1 204 ")
-    complaints = process.communicate()[1]
+    with started(sys.executable, "-c", EXHAUSTED, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        port = int(process.stdout.readline())
+        held = [socket.create_connection(("127.0.0.1", port)) for _ in range(64)]
+        assert process.stdout.readline() == b"exhausted\n"
+        for one in held:
+            one.close()
+        with socket.create_connection(("127.0.0.1", port)) as again:
+            again.sendall(WHOLE)
+            assert again.recv(100).startswith(b"HTTP/1.1 204 ")
+        complaints = process.communicate()[1]
     assert process.returncode == 0
     assert complaints == b"rapid agent: the admin endpoint cannot accept connections: Too many open files\n"
 

@@ -6,7 +6,6 @@ import errno
 import json
 import os
 import sys
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -14,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from rapid.agent.output import LIMIT, LineStream, LineWriter, Output
+from tests.support.waiting import wait_until
 
 FULL = Path("/dev/full")
 needs_full = pytest.mark.skipif(not FULL.exists(), reason="there is no /dev/full here")
@@ -61,12 +61,6 @@ def pipe() -> Iterator[Pipe]:
     pipe = Pipe()
     yield pipe
     pipe.close()
-
-
-def wait_for(condition: Callable[[], object]) -> None:
-    """The thread of a writer has no event to wait for; the test's own time limit ends what is in vain."""
-    while not condition():
-        time.sleep(0.005)
 
 
 def test_lines_go_out_in_order(pipe: Pipe) -> None:
@@ -152,7 +146,7 @@ def test_a_full_disk_is_said_once_and_lines_go_out_when_there_is_room_again(pipe
         writer = LineWriter(descriptor, "disk", missing, stats, complaints=pipe.writer)
         writer.write("first")
         writer.write("second")
-        wait_for(lambda: stats["writes_failed:disk"] >= 2)
+        wait_until(lambda: stats["writes_failed:disk"] >= 2)
         os.dup2(pipe.writing, descriptor)
         complaint, first, second = pipe.read(lambda lines: len(lines) == 3)
         assert complaint.startswith("rapid agent: cannot write to disk: No space left on device; ")
@@ -188,7 +182,7 @@ def test_another_reader_gets_whole_lines_only(tmp_path: Path) -> None:
     os.set_blocking(first, True)
     assert os.read(first, 10) == b"x" * 10
     os.close(first)
-    wait_for(lambda: stats["writes_failed:fifo"])
+    wait_until(lambda: stats["writes_failed:fifo"])
     second = os.open(fifo, os.O_RDONLY)
     with os.fdopen(second, encoding="utf-8") as lines:
         rest = next(lines)  # what was in the pipe

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -12,6 +10,7 @@ import pytest
 
 from rapid import StateError
 from rapid.agent.placement_file import PlacementFile
+from tests.support.processes import run_python
 
 from .stub import CLUSTER, Stub, at, member
 
@@ -80,5 +79,5 @@ def test_an_agent_without_the_option_imports_nothing_of_it() -> None:
         "print('rapid.agent.admin' in sys.modules)\n"
         "print(*{'sqlite3', 'rapid.agent.placement_file', 'rapid.declarative'} & set(sys.modules))\n"
     )
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    done = run_python("-c", program)
     assert done.stdout.splitlines() == ["True", ""]

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import os
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +12,7 @@ import pytest
 from rapid import MetadataError, Settings, SettingsError
 from rapid.agent.agent_config import AgentConfig
 from rapid.agent.sources import configured, configures, written_in
+from tests.support.processes import run_python
 
 
 @pytest.fixture(autouse=True)
@@ -282,6 +281,5 @@ def test_arguments_alone_load_no_library() -> None:
         "print(sorted({'pydantic', 'starlette', 'uvicorn', 'grpc'} & set(sys.modules)))"
     )
     environment = {name: value for name, value in os.environ.items() if not configures(name)}
-    command = [sys.executable, "-c", program]
-    done = subprocess.run(command, capture_output=True, text=True, check=True, env=environment)
+    done = run_python("-c", program, env=environment)
     assert done.stdout == "[]\n"

@@ -16,8 +16,8 @@ from rapid.bench.namespaces import SHARED
 from rapid.bench.peers import Peer, build, named
 from rapid.bench.progress import Progress
 from rapid.bench.simulated import SYSTEM
+from tests.support.processes import ROOT, run_python
 
-ROOT = Path(__file__).parents[2]
 BURN = "import os, time\nwhile time.process_time() < 0.2: pass\nos.write(1, b'x')\nos.read(0, 1)"
 PARENT = f"import subprocess, sys\nsubprocess.run([sys.executable, '-c', {BURN!r}])"
 DATAGRAMS = """
@@ -70,13 +70,7 @@ def test_a_process_that_has_ended_is_left_out() -> None:
 
 
 def test_each_ip_packet_on_loopback_counts_once() -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", DATAGRAMS],
-        capture_output=True,
-        text=True,
-        check=True,
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
-    )
+    done = run_python("-c", DATAGRAMS, env={**os.environ, "PYTHONPATH": str(ROOT)})
     network, size, packets = json.loads(done.stdout)
     if network == SHARED:
         pytest.skip("this user may not make a network namespace here, so others' traffic counts too")

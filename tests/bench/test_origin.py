@@ -1,7 +1,6 @@
 """Results name the code that was measured, also when no checkout is there."""
 
 import json
-import subprocess
 from importlib.metadata import PathDistribution
 from pathlib import Path
 
@@ -9,14 +8,15 @@ import pytest
 
 from rapid import __version__
 from rapid.bench import origin
+from tests.support.processes import run_command
 
 
 @pytest.fixture
 def installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A package that is installed below the repository of another project."""
     author = ["-c", "user.name=test", "-c", "user.email=test@example.org"]
-    subprocess.run(["git", "init", "-q", tmp_path], check=True)
-    subprocess.run(["git", "-C", tmp_path, *author, "commit", "-q", "--allow-empty", "-m", "x"], check=True)
+    run_command("git", "init", "-q", tmp_path)
+    run_command("git", "-C", tmp_path, *author, "commit", "-q", "--allow-empty", "-m", "x")
     site = tmp_path / "site-packages"
     (site / "rapid").mkdir(parents=True)
     (site / "rapid" / "cluster.py").write_text("one")

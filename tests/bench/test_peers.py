@@ -6,7 +6,6 @@ import json
 import os
 import re
 import socket
-import subprocess
 from asyncio.subprocess import Process
 from pathlib import Path
 from unittest.mock import Mock
@@ -21,6 +20,7 @@ from rapid.bench.checkout import PEER_SOURCES
 from rapid.bench.peers import PEERS, TOOLCHAIN_MISSING, Peer, build, build_environment, named
 from rapid.bench.progress import Progress
 from rapid.bench.trial import removals
+from tests.support.processes import run_command
 
 OTHERS = [peer for peer in PEERS if peer.folder]
 
@@ -108,11 +108,9 @@ class TestBuilds:
         for tool in ("dirname", "realpath"):
             (tmp_path / tool).symlink_to(_found(tool))
         into = tmp_path / "built"
-        done = subprocess.run(
-            peer.build_command(into),
+        done = run_command(
+            *peer.build_command(into),
             env={"PATH": str(tmp_path), "PYTHON": "python-that-is-not"},
-            capture_output=True,
-            text=True,
             check=False,
         )
         assert done.returncode == TOOLCHAIN_MISSING
@@ -184,7 +182,7 @@ class TestEmbedded:
 def test_a_build_compiles_the_dependencies_too(tmp_path: Path) -> None:
     uncompiled = {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPYCACHEPREFIX": str(tmp_path / "compiled")}
     command = named("rapid").build_command()
-    subprocess.run(command, env=build_environment() | uncompiled, capture_output=True, check=True)
+    run_command(*command, env=build_environment() | uncompiled, text=False)
     assert {"grpc", "protobuf"} <= {file.parent.name for file in tmp_path.rglob("*.pyc")}
 
 

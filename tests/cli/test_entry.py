@@ -6,10 +6,10 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 import pytest
+
+from tests.support.processes import started
 
 WATCHED = """
 import atexit, gc, sys
@@ -27,14 +27,9 @@ entry()
 """Says what happens at the end of the process."""
 
 
-@contextmanager
-def watched(*arguments: str) -> Iterator[subprocess.Popen[str]]:
-    command = [sys.executable, "-c", WATCHED, *arguments]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
+def watched(*arguments: str):
+    pipe = subprocess.PIPE
+    return started(sys.executable, "-c", WATCHED, *arguments, stdout=pipe, stderr=pipe, text=True)
 
 
 def finished(*arguments: str) -> tuple[int, str, str]:

@@ -7,7 +7,6 @@ import io
 import json
 import shutil
 import socket
-import subprocess
 import threading
 from collections.abc import Iterator
 from dataclasses import replace
@@ -21,6 +20,7 @@ from rapid.cli import COMMANDS, main, remote
 from rapid.detection.alert import AlertReason
 from rapid.errors import StateError
 from tests.agent.stub import CLUSTER, Stub, at, member
+from tests.support.processes import run_command
 
 DETECTOR = "Windowed(window=10, failures=4)"
 TALKING = ["members", "watch", "update", "leave", "why", "force-new-cluster"]
@@ -337,12 +337,7 @@ def test_the_shell_completes(capsys: pytest.CaptureFixture[str]) -> None:
     script = capsys.readouterr().out
     asked = "compopt() { :; }; COMP_WORDS=(rapid '{words}'); COMP_CWORD=1; _shtab_rapid; echo ${COMPREPLY[@]}"
     for begun, expected in (("w", {"watch", "why"}), ("force", {"force-new-cluster"}), ("", set(COMMANDS))):
-        done = subprocess.run(
-            ["bash", "-c", script + asked.replace("{words}", begun)],
-            capture_output=True,
-            text=True,
-            check=True,
-        )
+        done = run_command("bash", "-c", script + asked.replace("{words}", begun))
         assert set(done.stdout.split()) - {"-h", "--help", "--version"} == expected
 
 

@@ -2,11 +2,11 @@
 
 import asyncio
 import json
-import socket
-import sys
 
 import rapid
 from rapid.cli import main
+from tests.support.ports import free_endpoints
+from tests.support.processes import RAPID, started_on_loop
 
 NAME = "<b>report</b> {daily}/ü"
 
@@ -16,9 +16,7 @@ async def report(tick, token):
 
 
 async def test_an_operator_lists_resets_and_deletes_a_schedule(capsys, monkeypatch):
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        admin = f"127.0.0.1:{free.getsockname()[1]}"
+    [admin] = free_endpoints(1)
     monkeypatch.setenv("RAPID_ADMIN_TOKEN", "the-token-of-this-test")
 
     async def command(*arguments):
@@ -27,10 +25,7 @@ async def test_an_operator_lists_resets_and_deletes_a_schedule(capsys, monkeypat
 
     async with rapid.Cluster("127.0.0.1:0", settings=rapid.Settings.local()) as cluster, asyncio.timeout(60):
         options = ["--listen", "127.0.0.1:0", "--seed", str(cluster.endpoint), "--admin", admin]
-        agent = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "rapid", "agent", *options, stdout=asyncio.subprocess.DEVNULL
-        )
-        try:
+        async with started_on_loop(*RAPID, "agent", *options, stdout=asyncio.subprocess.DEVNULL) as agent:
             async with rapid.schedule(cluster, report, name=NAME, cron="0 3 29 2 *", timezone="Asia/Tokyo"):
                 while "Tokyo" not in (listed := (await command())[1]):  # noqa: ASYNC110 - another process
                     await asyncio.sleep(0.1)
@@ -50,6 +45,5 @@ async def test_an_operator_lists_resets_and_deletes_a_schedule(capsys, monkeypat
                 assert (await command("delete", NAME))[0] == 1
             assert (await command("delete", NAME))[0] == 0
             assert await command() == (0, "the cluster has no schedules\n")
-        finally:
             agent.terminate()
             await agent.wait()

@@ -7,12 +7,14 @@ import select
 import signal
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
+
+from tests.support.processes import run_python
+from tests.support.waiting import wait_until
 
 FULL = Path("/dev/full")
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="there are other streams there")
@@ -66,7 +68,7 @@ def test_streams_that_are_closed_from_the_start(closed: list[int]) -> None:
         f"import os, sys\nfor one in {closed}: os.close(one)\n"
         f"os.execv(sys.executable, [sys.executable, '-m', 'rapid', '--version'])"
     )
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
+    done = run_python("-c", program, text=False, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
     assert done.stdout.startswith(b"rapid ") == (1 not in closed)
 
@@ -120,8 +122,7 @@ def test_output_that_nobody_reads_does_not_hold_up_ctrl_c() -> None:
     process.stdin.write(b"\n".join(b"10.0.0.1:%d" % port for port in range(1, 2000)))
     process.stdin.close()
     # more than the pipe takes
-    while len(select.select([], [writing], [], 0)[1]) == 1:
-        time.sleep(0.01)
+    wait_until(lambda: not select.select([], [writing], [], 0)[1])
     process.send_signal(signal.SIGINT)
     assert process.stderr is not None
     assert process.stderr.read() == b""
@@ -140,8 +141,7 @@ def test_a_demo_that_nobody_reads_ends_at_a_signal(number: signal.Signals) -> No
         process.kill()
         pytest.skip("the system does not tell which processes there are")
     # it has its handlers before it starts the first
-    while not children.read_text().strip():
-        time.sleep(0.01)
+    wait_until(lambda: children.read_text().strip())
     process.send_signal(number)
     assert process.communicate()[1] == b""
     assert process.returncode == 128 + number

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from .processes import Programs
+from tests.support.processes import Programs
 
 
 @pytest.fixture

@@ -19,9 +19,9 @@ import pytest
 
 from rapid import FencingToken
 from tests.docs.blocks import ROOT, blocks
-from tests.processes.waiting import free_endpoints
-
-from .processes import RAPID, is_running, parent_of, until
+from tests.support.ports import free_endpoints
+from tests.support.processes import RAPID, is_running, parent_of
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.failover, pytest.mark.timeout(600)]
 

@@ -12,8 +12,8 @@ import pytest
 
 from rapid.command.guarded import GuardedCommand
 from rapid.runtime.clock import clock
-
-from .processes import is_running, parent_of, until
+from tests.support.processes import is_running, parent_of
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the tests read /proc")
 

@@ -10,8 +10,8 @@ import pytest
 
 from rapid import FencingToken
 from rapid.cli import main
-
-from .processes import RAPID, is_running, parent_of, until
+from tests.support.processes import RAPID, is_running, parent_of
+from tests.support.waiting import until
 
 SERVICE = 'trap "echo reload" HUP; trap "exit 3" TERM; echo "up $$ $RAPID_TOKEN $RAPID_SHARD"; '
 SERVICE += "while :; do sleep 300 & wait; done"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 from typing import NamedTuple
@@ -11,6 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.docs.blocks import ROOT
+from tests.support.processes import run_command
 
 SEARCH = """
 from hypothesis import Phase, settings
@@ -90,8 +90,6 @@ def test_a_planted_bug_is_found(name: str, tmp_path: Path) -> None:
     module.write_text(text.replace(bug.text, bug.planted), encoding="utf-8")
     search = FINDS.get(bug.module, PROGRAM)
     command = [sys.executable, "-c", SEARCH.format(*search)]
-    done = subprocess.run(
-        command, cwd=tmp_path, env={"PYTHONPATH": str(tmp_path)}, capture_output=True, text=True
-    )
+    done = run_command(*command, cwd=tmp_path, env={"PYTHONPATH": str(tmp_path)}, check=False)
     assert done.returncode == 1, "it was not found"
     assert f"{search[0]}.py" in done.stderr

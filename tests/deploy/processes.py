@@ -3,32 +3,22 @@
 from __future__ import annotations
 
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
-PATIENCE = 180.0
-"""Seconds after which a wait fails. It is generous, because the machine may be busy."""
+from tests.support import waiting
+from tests.support.processes import started
+
+# servers start slowly, and asking them is costly
+wait_until = partial(waiting.wait_until, within=180, every=0.2)
 
 
 @contextmanager
 def running(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]:
     """Run a server for the duration of the block. It also ends if the calling thread is killed."""
     with log.open("ab") as output:
-        process = subprocess.Popen(
-            ["setpriv", "--pdeathsig=KILL", *command], stdin=subprocess.DEVNULL, stdout=output, stderr=output
-        )
-    try:
-        yield process
-    finally:
-        process.kill()
-        process.wait()
-
-
-def wait_until(condition: Callable[[], object], describe: Callable[[], str]) -> None:
-    """Wait until the condition holds. Otherwise fail with the description."""
-    deadline = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < deadline, f"after {PATIENCE:g} s: {describe()}"
-        time.sleep(0.2)
+        streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
+        with started("setpriv", "--pdeathsig=KILL", *command, **streams) as process:
+            yield process

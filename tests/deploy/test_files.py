@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import re
 import shutil
-import subprocess
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -18,6 +17,7 @@ from rapid import Settings
 from rapid.agent.sources import configured, configures
 from rapid.bench.checkout import ROOT
 from rapid.cli.agent import configure, given
+from tests.support.processes import run_command
 
 DEPLOY = ROOT / "deploy"
 RELEASES = ["1.29", "1.31", "1.33", kubernetes_validate.latest_version()]
@@ -228,9 +228,7 @@ def verified(unit: str, folder: Path) -> str:
     """Return systemd's complaints about a unit. The program is replaced, since it need not be installed."""
     file = folder / "rapid-agent.service"
     file.write_text(unit.replace("/opt/rapid/bin/rapid", str(shutil.which("true"))), encoding="utf-8")
-    done = subprocess.run(
-        ["systemd-analyze", "verify", "--man=no", str(file)], capture_output=True, text=True, check=False
-    )
+    done = run_command("systemd-analyze", "verify", "--man=no", str(file), check=False)
     # systemd also reports on the machine's own units
     return "\n".join(line for line in done.stderr.splitlines() if file.name in line)
 

@@ -6,7 +6,6 @@ import argparse
 import re
 import shlex
 import shutil
-import subprocess
 import tomllib
 from collections.abc import Iterator
 from importlib import import_module
@@ -17,6 +16,7 @@ import pytest
 
 from rapid import __version__
 from rapid.cli import COMMANDS
+from tests.support.processes import run_command
 
 from .blocks import PAGES, ROOT, Block, commands
 
@@ -95,7 +95,7 @@ def _rapid(arguments: list[str]) -> None:
 
 def _make(arguments: list[str]) -> None:
     targets = [argument for argument in arguments if "=" not in argument]
-    made = subprocess.run(["make", "--dry-run", *arguments], cwd=ROOT, capture_output=True, text=True)
+    made = run_command("make", "--dry-run", *arguments, cwd=ROOT, check=False)
     assert made.returncode == 0, made.stderr
     makefile = (ROOT / "Makefile").read_text(encoding="utf-8")
     for variable in set(arguments) - set(targets):

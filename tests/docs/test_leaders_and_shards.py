@@ -14,7 +14,7 @@ import pytest
 import rapid
 from rapid import FencingToken
 from rapid.testing import VirtualNetwork, virtual
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 from tests.work.fakes import CLUSTER, OTHER, token
 
 from .programs import defined_by

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from pathlib import Path
 from typing import get_args
@@ -10,6 +9,7 @@ from typing import get_args
 import pytest
 
 from rapid.protocol.messages import Message
+from tests.support.processes import run_python
 
 from . import guided, seeds, targets
 
@@ -32,11 +32,7 @@ def test_the_fuzzers_first_scripts_run_without_a_failure() -> None:
 def test_an_input_can_be_replayed(target: str, tmp_path: Path) -> None:
     kept = tmp_path / "found"
     kept.write_bytes(seeds.of(target)[0])
-    subprocess.run(
-        [sys.executable, "-m", "tests.fuzz.guided", target, "--replay", str(kept)],
-        check=True,
-        cwd=Path(__file__).parents[2],
-    )
+    run_python("-m", "tests.fuzz.guided", target, "--replay", str(kept), cwd=Path(__file__).parents[2])
 
 
 @pytest.mark.parametrize("target", ["codec", "node"])

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from rapid import Cluster, Settings
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 ROOT = Path(__file__).parents[2]
 ANY = "127.0.0.1:0"

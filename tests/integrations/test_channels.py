@@ -1,8 +1,6 @@
 """RapidChannelLayer carries the messages of Django Channels between processes."""
 
 import asyncio
-import subprocess
-import sys
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -12,6 +10,7 @@ import rapid
 from rapid.integrations.channel_queues import GAP, Queues
 from rapid.integrations.channels import MISSED, RapidChannelLayer
 from rapid.testing import virtual
+from tests.support.processes import run_python
 
 SCRIPT = """
 import sys, rapid
@@ -60,9 +59,7 @@ def test_a_script_delivers_before_it_exits(layer, tmp_path):
     server = layer()
     channel = async_to_sync(server.new_channel)()
     async_to_sync(server.group_add)("room", channel)
-    done = subprocess.run(
-        [sys.executable, "-W", "error", "-c", SCRIPT, tmp_path], capture_output=True, check=True
-    )
+    done = run_python("-W", "error", "-c", SCRIPT, tmp_path, text=False)
     assert done.stderr == b""
     assert async_to_sync(server.receive)(channel) == {"type": "from.script"}
 

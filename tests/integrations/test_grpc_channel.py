@@ -17,7 +17,7 @@ import pytest
 import rapid
 from rapid import Cluster, Endpoint, Member, NodeId, View
 from rapid.integrations.grpc_channel import FollowingChannel, target, targets
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, until_agreed
 

@@ -13,7 +13,7 @@ from starlette.routing import Mount
 import rapid
 from rapid import Cluster, Endpoint, Evicted, OtherClusterFound, QuorumLost, QuorumRestored, blocking
 from rapid.integrations.health import Health, answer, live, ready
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, QUICK, cluster_of
 

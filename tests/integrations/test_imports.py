@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import ast
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support.processes import run_python
 
 from .clusters import ROOT
 
@@ -60,8 +60,7 @@ def test_using_the_library_loads_no_integration_and_no_extra() -> None:
         f"unwanted = {(*EXTRAS, 'rapid.integrations', 'rapid.declarative')!r}\n"
         "print(*sorted(set(unwanted) & (set(sys.modules) - before)))\n"
     )
-    command = [sys.executable, "-c", program]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    done = run_python("-c", program, cwd=ROOT, check=False)
     assert (done.returncode, done.stdout.split()) == (0, []), done.stderr
 
 

@@ -18,7 +18,7 @@ from rapid.counters import COUNTERS
 from rapid.integrations.opentelemetry import Instrumentation
 from rapid.testing import VirtualNetwork, virtual
 from tests.docs.programs import defined_by
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, QUICK, cluster_of, until_agreed
 

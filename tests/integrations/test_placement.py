@@ -16,7 +16,8 @@ import pytest
 
 from rapid import Cluster, Endpoint, FencingToken, Member, NodeId, View
 from tests.docs.programs import defined_by
-from tests.runtime.library_loop import until
+from tests.support.processes import started_on_loop
+from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, ROOT
 
@@ -142,17 +143,9 @@ def test_a_plan_is_described() -> None:
 
 
 async def test_the_program_leaves_at_ctrl_c(tmp_path: Path) -> None:
-    process = await asyncio.create_subprocess_exec(
-        sys.executable,
-        "-m",
-        "examples.placement",
-        str(tmp_path / "placement.sqlite"),
-        ANY,
-        cwd=ROOT,
-        stdout=asyncio.subprocess.PIPE,
-    )
-    assert process.stdout is not None
-    try:
+    command = (sys.executable, "-m", "examples.placement", tmp_path / "placement.sqlite", ANY)
+    async with started_on_loop(*command, cwd=ROOT, stdout=asyncio.subprocess.PIPE) as process:
+        assert process.stdout is not None
         line = b""
         while b"is mine" not in line:
             line = await process.stdout.readline()
@@ -160,10 +153,6 @@ async def test_the_program_leaves_at_ctrl_c(tmp_path: Path) -> None:
         # it is alone, so it has led and solved; a solver may take the handler of the signal away
         process.send_signal(signal.SIGINT)
         assert await process.wait() == 0
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
 
 
 def test_the_guide(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

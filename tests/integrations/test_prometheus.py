@@ -15,7 +15,7 @@ from rapid.integrations.prometheus import ClusterCollector
 from rapid.testing import VirtualNetwork, virtual
 from rapid.views.status import MemberState
 from tests.docs.programs import defined_by
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, QUICK, cluster_of, until_agreed
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import socket
 import subprocess
 import sys
-import time
 from contextlib import closing
 
 import pytest
 
 from rapid.bench.namespaces import Namespace
 from rapid.bench.network import Host, Network, between, inbound, outbound
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("rights")]
 
@@ -100,10 +100,7 @@ def links(namespace: Namespace) -> set[str]:
 
 def until_gone(name: str, namespace: Namespace) -> None:
     """The kernel removes a namespace soon after its end, and the other ends of its links with it."""
-    deadline = time.monotonic() + 10.0
-    while name in links(namespace):
-        assert time.monotonic() < deadline, f"{name} is still there"
-        time.sleep(0.01)
+    wait_until(lambda: name not in links(namespace), f"{name} is still there", within=10)
 
 
 def test_nothing_is_left_after_an_error() -> None:

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).parents[2]
+from tests.support.processes import ROOT, run_python
 
 
 def environment(directory: Path, statement: str) -> dict[str, str]:
@@ -26,9 +26,7 @@ def run(
     *arguments: str, env: dict[str, str], directory: Path, within: float = 50.0
 ) -> subprocess.CompletedProcess[str]:
     """A Python process with these arguments, at its end."""
-    done = subprocess.run(
-        [sys.executable, *arguments], env=env, cwd=directory, capture_output=True, text=True, timeout=within
-    )
+    done = run_python(*arguments, env=env, cwd=directory, timeout=within, check=False)
     assert "Error in sitecustomize" not in done.stderr, done.stderr
     return done
 

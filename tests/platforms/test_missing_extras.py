@@ -10,7 +10,8 @@ import pytest
 
 from rapid import MissingExtraError, RapidError
 from rapid.deprecated import names
-from tests.platforms.processes import ROOT, environment, run
+from tests.platforms.processes import environment, run
+from tests.support.processes import ROOT
 
 PROGRAM_ENDS = "import sys; from rapid.cli import main; sys.exit(main({!r}))"
 AGENT = ("-m", "rapid", "agent", "--listen", "127.0.0.1:0")

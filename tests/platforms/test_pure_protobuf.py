@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from tests.platforms.processes import ROOT, agent
+from tests.platforms.processes import agent
+from tests.support.processes import ROOT, run_python
 
 PURE = {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
 LOGGED = """
@@ -26,14 +25,7 @@ EVENT = "WARNING protobuf is running in pure Python consequence="
 def printed(program: str, *arguments: str, **environment: str) -> list[str]:
     # by default there is compiled code here
     env = {name: value for name, value in os.environ.items() if name not in PURE} | environment
-    done = subprocess.run(
-        [sys.executable, "-c", program, *arguments],
-        env=env,
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        timeout=50,
-    )
+    done = run_python("-c", program, *arguments, env=env, cwd=ROOT, timeout=50, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     return done.stdout.splitlines()
 

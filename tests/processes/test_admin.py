@@ -19,6 +19,7 @@ from rapid.cli import main
 from rapid.cli.remote import AgentClient as Remote
 from rapid.cli.remote import Refused
 from rapid.protocol.lease.offers import IDLE
+from tests.support.processes import RAPID, run_command, started_on_loop
 
 from .waiting import LOCAL, until, until_all_see
 
@@ -178,20 +179,10 @@ async def test_an_agent_reads_its_settings_from_a_file_and_variables(tmp_path: P
     file = tmp_path / "agent.toml"
     file.write_text('listen = "127.0.0.1:0"\n[settings]\nbase = "local"\n[metadata]\nrole = "cache"\n')
     environment = {**os.environ, "RAPID_CONFIG": str(file), "RAPID_ADMIN": "0", "RAPID_METADATA__ZONE": "a"}
-    process = await asyncio.create_subprocess_exec(
-        sys.executable,
-        "-m",
-        "rapid",
-        "agent",
-        "--json",
-        "--exit-with-stdin",
-        env=environment,
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-    )
-    agent = AgentProcess(process)
-    assert process.stdout is not None
-    try:
+    command, pipe = (*RAPID, "agent", "--json", "--exit-with-stdin"), asyncio.subprocess.PIPE
+    async with started_on_loop(*command, env=environment, stdin=pipe, stdout=pipe) as process:
+        agent = AgentProcess(process)
+        assert process.stdout is not None
         while agent.view is None:
             line = await process.stdout.readline()
             assert line, "it has ended"
@@ -200,16 +191,13 @@ async def test_an_agent_reads_its_settings_from_a_file_and_variables(tmp_path: P
         remote = Remote(admin_endpoint(url.removeprefix("http://").rstrip("/")))
         [member] = (await get(remote, "/members"))["members"]
         assert member["metadata"] == {**IDLE, "role": "cache", "zone": "a"}
-    finally:
-        process.kill()
-        await process.communicate()
 
 
 def in_namespaces(*command: str) -> list[str]:
     """The command as PID 1, in a network of its own."""
     prefix = ["unshare", "-rnpf", "--mount-proc", "--kill-child"]
     try:
-        subprocess.run([*prefix, "ip", "link", "set", "lo", "up"], check=True, capture_output=True)
+        run_command(*prefix, "ip", "link", "set", "lo", "up", text=False)
     except (OSError, subprocess.CalledProcessError):
         pytest.skip("needs unshare, ip and user namespaces")
     return [*prefix, *command]
@@ -227,7 +215,7 @@ def test_a_hook_in_the_container_reaches_the_agent_and_is_not_killed() -> None:
     """
     command = in_namespaces("sh", "-c", script, sys.executable)
     environment = {**os.environ, "RAPID_ADMIN_TOKEN": "secret"}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=100, check=True)
+    done = run_command(*command, env=environment, timeout=100)
     assert "hook ended" in done.stdout
 
 

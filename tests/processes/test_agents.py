@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from rapid.agent.fleet import Fleet, Overdue
+from tests.support.processes import started_on_loop
 
 from .waiting import LAN, LOCAL, complaints, differences, form, until, until_all_see
 
@@ -255,15 +256,14 @@ async def test_waiting_ends_at_once_when_a_process_fails(fleet: Fleet) -> None:
 async def test_the_example_joins_a_cluster_and_leaves(fleet: Fleet) -> None:
     agent = await fleet.start(*LOCAL)
     await until(fleet, lambda: agent.view)
-    example = await asyncio.create_subprocess_exec(
-        sys.executable, EXAMPLE, "127.0.0.1:0", str(agent), stdout=asyncio.subprocess.PIPE
-    )
-    await until_all_see(fleet, 2, [agent])
-    assert example.stdout is not None
-    while b"2 members" not in await example.stdout.readline():
-        assert not example.stdout.at_eof()
-    example.send_signal(signal.SIGINT)
-    await until_all_see(fleet, 1, [agent])
-    await example.communicate()
+    command = (sys.executable, EXAMPLE, "127.0.0.1:0", str(agent))
+    async with started_on_loop(*command, stdout=asyncio.subprocess.PIPE) as example:
+        await until_all_see(fleet, 2, [agent])
+        assert example.stdout is not None
+        while b"2 members" not in await example.stdout.readline():
+            assert not example.stdout.at_eof()
+        example.send_signal(signal.SIGINT)
+        await until_all_see(fleet, 1, [agent])
+        await example.communicate()
     assert example.returncode == 0
     assert agent.views[-1]["left"]

@@ -8,18 +8,9 @@ from pathlib import Path
 import pytest
 
 from rapid.agent.fleet import AgentProcess, Fleet
+from tests.support.ports import free_endpoints
 
-from .waiting import (
-    LOCAL,
-    clusters_of,
-    differences,
-    form,
-    free_endpoints,
-    newest,
-    through,
-    until,
-    until_one_cluster,
-)
+from .waiting import LOCAL, clusters_of, differences, form, newest, through, until, until_one_cluster
 
 
 async def waiting(fleet: Fleet, endpoints: Sequence[str], *options: str) -> list[AgentProcess]:

@@ -14,6 +14,8 @@ from uuid import uuid4
 
 import pytest
 
+from tests.support.waiting import until
+
 MARK = "RAPID_TEST_RUN"
 
 PROC = Path("/proc")
@@ -53,11 +55,6 @@ class Run:
             except OSError:
                 continue  # it has ended meanwhile, or is not ours
         return found
-
-    async def until(self, condition: Callable[[], object]) -> None:
-        async with asyncio.timeout(40):
-            while not condition():  # noqa: ASYNC110 - nothing tells of other processes
-                await asyncio.sleep(0.01)
 
     def clear(self) -> None:
         """After a failed test."""
@@ -116,7 +113,7 @@ async def test_a_step_of_the_demo_that_times_out_names_what_is_missing(demo: Run
 
 
 async def starting(demo: Run, _: Process) -> None:
-    await demo.until(lambda: len(demo.alive()) >= 3)
+    await until(lambda: len(demo.alive()) >= 3)
 
 
 async def released(_: Run, process: Process) -> None:
@@ -147,7 +144,7 @@ async def test_the_demo_leaves_no_process_however_it_ends(
     if number != signal.SIGKILL:
         assert demo.alive() == []
     # its children notice by themselves
-    await demo.until(lambda: not demo.alive())
+    await until(lambda: not demo.alive())
 
 
 async def test_the_demo_leaves_no_process_when_nobody_reads_its_output(demo: Run) -> None:

@@ -5,9 +5,10 @@ import itertools
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
+
+from tests.support.waiting import until
 
 WORKER = """
 import asyncio, os, sys, time, rapid
@@ -48,10 +49,12 @@ class Workers:
 
     async def until_working(self, size):
         """Wait for a new step of the work in a view of this size, and return its process."""
-        before, deadline = len(self.steps()), time.monotonic() + 60
-        while not (steps := [step for step in self.steps()[before:] if step[3] == str(size)]):
-            assert time.monotonic() < deadline, self.steps()[-1:]
-            await asyncio.sleep(0.05)
+        before = len(self.steps())
+        steps = await until(
+            lambda: [step for step in self.steps()[before:] if step[3] == str(size)],
+            lambda: self.steps()[-1:],
+            within=60,
+        )
         return next(process for process in self.started if str(process.pid) == steps[-1][0])
 
 

@@ -11,17 +11,9 @@ import pytest
 from rapid.agent.address import admin_endpoint
 from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.cli.remote import AgentClient
+from tests.support.ports import free_endpoints
 
-from .waiting import (
-    clusters_of,
-    differences,
-    free_endpoints,
-    newest,
-    through,
-    until,
-    until_all_see,
-    until_one_cluster,
-)
+from .waiting import clusters_of, differences, newest, through, until, until_all_see, until_one_cluster
 
 End = Callable[[AgentProcess], None]
 PATIENT = ("--set", "probe_retry=10")

@@ -17,8 +17,9 @@ import pytest
 from rapid.agent.address import admin_endpoint
 from rapid.agent.fleet import Fleet
 from rapid.cli.remote import AgentClient as Remote
+from tests.support.ports import free_endpoints
 
-from .waiting import LOCAL, complaints, free_endpoints, until, until_all_see
+from .waiting import LOCAL, complaints, until, until_all_see
 
 pytest.importorskip("uvicorn", reason="the package uvicorn, which serves the endpoint, is not installed")
 

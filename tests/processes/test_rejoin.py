@@ -9,6 +9,7 @@ from collections.abc import Sequence
 import pytest
 
 from rapid.agent.fleet import AgentProcess, Fleet
+from tests.support.ports import free_endpoints
 
 from .waiting import (
     LAN,
@@ -17,7 +18,6 @@ from .waiting import (
     complaints,
     differences,
     form,
-    free_endpoints,
     newest,
     through,
     until,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Callable, Iterable, Sequence
 
 from rapid.agent.fleet import AgentProcess, Fleet
@@ -68,18 +67,6 @@ async def until_one_cluster(fleet: Fleet, agents: Sequence[AgentProcess]) -> Non
 def clusters_of(agents: Iterable[AgentProcess]) -> set[str]:
     """The clusters that any of them has ever been in, as far as it has said."""
     return {report["cluster_id"] for agent in agents for report in agent.reports if "size" in report}
-
-
-def free_endpoints(count: int) -> list[str]:
-    """Addresses that nobody listens on."""
-    trials = [socket.socket() for _ in range(count)]
-    try:
-        for trial in trials:
-            trial.bind(("127.0.0.1", 0))
-        return [f"127.0.0.1:{trial.getsockname()[1]}" for trial in trials]
-    finally:
-        for trial in trials:
-            trial.close()
 
 
 def through(seeds: Iterable[object]) -> list[str]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-import sys
 import tomllib
 import zipfile
 from pathlib import Path
@@ -13,8 +12,7 @@ from pathlib import Path
 import pytest
 
 from rapid.proto import rapid_pb2
-
-ROOT = Path(__file__).parents[2]
+from tests.support.processes import ROOT, run_python
 
 WORKS = """
 from rapid.overlay.member import Endpoint
@@ -29,11 +27,8 @@ print("works")
 def run(program: str, *path: Path, **environment: str) -> subprocess.CompletedProcess[str]:
     """A fresh interpreter that looks into these folders or archives first, and in this checkout last."""
     places = os.pathsep.join(map(str, path or (ROOT,)))
-    command = [sys.executable, "-c", program]
     with_more = os.environ | {"PYTHONPATH": places} | environment
-    return subprocess.run(
-        command, capture_output=True, text=True, timeout=60, check=False, env=with_more, cwd="/"
-    )
+    return run_python("-c", program, timeout=60, env=with_more, cwd="/", check=False)
 
 
 def test_another_file_of_the_same_name_in_the_default_pool_does_not_matter() -> None:

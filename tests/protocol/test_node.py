@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import subprocess
-import sys
 from functools import partial
 from itertools import pairwise
 from random import Random
@@ -21,6 +19,7 @@ from rapid.protocol.messages import Cuts, Decided, GossipBatch, Leaving, Message
 from rapid.protocol.outputs import Evicted, Installed, JoinFailed, Left, QuorumLost
 from rapid.settings import Settings
 from tests.protocol.builders import new_node
+from tests.support.processes import run_python
 
 from .harness import Net, agree, at, view
 from .scripted_network import ScriptedNetwork, without_votes
@@ -389,7 +388,5 @@ def story() -> str:
 def test_the_same_seed_gives_the_same_trace_under_any_hash_seed(hash_seed: str) -> None:
     program = "from tests.protocol.test_node import story; print(story())"
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
-    told = subprocess.run(
-        [sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=True
-    )
+    told = run_python("-c", program, env=environment)
     assert told.stdout.strip() == story()

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import io
-import subprocess
 import tarfile
 from pathlib import Path
 
 import pytest
+
+from tests.support.processes import run_command
 
 from .archives import MUST_HOLD, ROOT, missing_and_foreign, tracked, unequal
 
@@ -29,7 +30,7 @@ def tree(tmp_path: Path) -> Path:
         (root / name).touch()
     (root / ".gitignore").write_text("ignored.py\n.gitignore\n")
     for command in (["init", "-q"], ["add", "known.py", "removed.py"]):
-        subprocess.run(["git", "-C", str(root), *command], check=True)
+        run_command("git", "-C", str(root), *command)
     (root / "removed.py").unlink()
     return root
 

@@ -3,8 +3,6 @@
 import dataclasses
 import json
 import pkgutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -18,6 +16,7 @@ from rapid.counters import COUNTERS
 from rapid.deprecated import counters, names
 from rapid.integrations import fastapi, health, prometheus
 from rapid.integrations.opentelemetry import Instrumentation
+from tests.support.processes import run_python
 
 from .surface import python, running
 
@@ -87,7 +86,7 @@ def test_an_agent_reads_a_setting_from_each_source(tmp_path, monkeypatch):
 
 def test_an_operator_sees_the_warnings_of_an_agent():
     options = ["agent", "--listen", "127.0.0.1:0", "--settings", "local", "--tether", "--set", "failures=3"]
-    done = subprocess.run([sys.executable, "-m", "rapid", *options], input="", capture_output=True, text=True)
+    done = run_python("-m", "rapid", *options, input="", check=False)
     assert done.returncode == 1, done.stderr  # as at the end of its input; a usage error is 2
     assert "DeprecationWarning: rapid agent --tether is deprecated; use --exit-with-stdin" in done.stderr
     assert "DeprecationWarning: the setting failures is deprecated; use detector_failures" in done.stderr
@@ -193,7 +192,7 @@ def test_a_world_has_its_old_attributes():
 
 def test_a_current_program_loads_neither_the_counters_nor_a_warning():
     program = "import rapid, sys; rapid.Settings.local(); print('rapid.deprecated.counters' in sys.modules)"
-    assert subprocess.check_output([sys.executable, "-W", "error", "-c", program], text=True) == "False\n"
+    assert run_python("-W", "error", "-c", program).stdout == "False\n"
 
 
 def test_an_agent_reports_old_json_keys_beside_new_ones():

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import subprocess
-import sys
 import zipfile
 from pathlib import Path
 
@@ -12,6 +11,7 @@ import pytest
 
 from rapid import __version__
 from rapid.cli import COMMANDS
+from tests.support.processes import run_python
 
 PACKAGE = Path(__file__).parents[2] / "rapid"
 
@@ -58,8 +58,7 @@ def archive(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def run(program: str, *arguments: object) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-c", FOUND + program, *map(str, arguments)]
-    return subprocess.run(command, capture_output=True, text=True, timeout=50, check=False)
+    return run_python("-c", FOUND + program, *map(str, arguments), timeout=50, check=False)
 
 
 def test_a_member_runs_in_a_frozen_program(archive: Path) -> None:

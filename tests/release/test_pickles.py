@@ -6,14 +6,13 @@ import dataclasses
 import json
 import pickle
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from fastapi.encoders import jsonable_encoder
 
 import rapid
+from tests.support.processes import run_python
 
 from .write_pickles import collect_live_values, describe
 
@@ -44,8 +43,8 @@ def test_a_pickle_of_a_release_loads_whole(release):
 
 def test_a_pickle_loads_in_a_process_that_has_not_imported_the_library():
     program = "import base64, pickle, sys; print(pickle.loads(base64.b64decode(sys.argv[1])).version)"
-    command = [sys.executable, "-W", "error", "-c", program, PICKLES["0.1.0"]["FencingToken"]["pickle"]]
-    assert subprocess.run(command, capture_output=True, text=True, check=True).stdout == "7\n"
+    done = run_python("-W", "error", "-c", program, PICKLES["0.1.0"]["FencingToken"]["pickle"])
+    assert done.stdout == "7\n"
 
 
 def test_a_pickled_view_keeps_its_offers_and_values():

@@ -6,16 +6,15 @@ import os
 import shlex
 import shutil
 import subprocess
-import sys
 import tomllib
 from importlib.metadata import PackageNotFoundError, packages_distributions, requires
-from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-ROOT = Path(__file__).parents[2]
+from tests.support.processes import ROOT, run_command, run_python
+
 CONFIGURATION = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 PLUGINS = ("pytest_asyncio.plugin", "pytest_timeout", "xdist.plugin")
 
@@ -68,12 +67,14 @@ def collected(*arguments: str) -> subprocess.CompletedProcess[str]:
     """Collect tests where the modules of all else are not to be had."""
     plugins = [word for plugin in PLUGINS for word in ("-p", plugin)]
     options = ["--collect-only", "-qq", "-p", "no:cacheprovider", *plugins]
-    return subprocess.run(
-        [sys.executable, "-c", COLLECT, repr(refused()), *options, *arguments],
+    return run_python(
+        "-c",
+        COLLECT,
+        repr(refused()),
+        *options,
+        *arguments,
         cwd=ROOT,
         env={**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(ROOT)},
-        capture_output=True,
-        text=True,
         check=False,
     )
 
@@ -85,9 +86,7 @@ def test_the_check_blocks_packages_that_make_quick_does_not_install() -> None:
 
 @pytest.mark.skipif(shutil.which("make") is None, reason="it is about make, which is not here")
 def test_the_tests_of_make_quick_need_only_what_it_installs() -> None:
-    made = subprocess.run(
-        ["make", "--dry-run", "quick"], cwd=ROOT, capture_output=True, text=True, check=True
-    )
+    made = run_command("make", "--dry-run", "quick", cwd=ROOT)
     (command,) = (line for line in made.stdout.splitlines() if "-m pytest" in line)
     done = collected(*(word for word in shlex.split(command) if word.startswith(("tests/", "--ignore="))))
     assert done.returncode == 0, done.stdout + done.stderr

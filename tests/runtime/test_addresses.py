@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
-import subprocess
-import sys
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -16,23 +13,17 @@ import pytest
 import rapid
 from rapid import Cluster, Endpoint, Settings, discovery
 from rapid.runtime.seeds import FAILED
+from tests.support.ports import free_port, free_ports
+from tests.support.processes import run_python
+from tests.support.waiting import until
 from tests.transport.authority import CertificateAuthority
 from tests.transport.names import Names, is_here, loopbacks
-
-from .library_loop import until
 
 V4, V6, NAME = "127.0.0.1:0", "[::1]:0", "localhost:0"
 LOCAL = Settings.local()
 
 
 ipv6 = pytest.mark.skipif(not is_here("::1"), reason="nothing can listen on ::1 on this machine")
-
-
-def free_port() -> int:
-    """A port that nobody listens on."""
-    with socket.socket() as trial:
-        trial.bind(("127.0.0.1", 0))
-        return int(trial.getsockname()[1])
 
 
 async def member(stack: AsyncExitStack, listen: str, seeds: Any = (), **options: Any) -> Cluster:
@@ -124,7 +115,7 @@ async def test_the_first_seed_founds_by_whatever_name_it_is_called(
 
 
 async def test_several_start_with_the_same_names_as_seeds() -> None:
-    ports = [free_port() for _ in range(3)]
+    ports = free_ports(3)
     seeds = [f"localhost:{port}" for port in ports]
     clusters = [Cluster(f"127.0.0.1:{port}", seeds=seeds, settings=LOCAL) for port in ports]
     async with AsyncExitStack() as stack:
@@ -266,7 +257,5 @@ def test_listening_on_an_address_loads_no_tables_of_unicode(listen: str) -> None
         "        print(cluster.endpoint.host, {'encodings.idna', 'unicodedata'} & {*sys.modules})\n"
         "asyncio.run(main())"
     )
-    done = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True
-    )
+    done = run_python("-c", code, timeout=60)
     assert done.stdout == f"{Endpoint.parse(listen).host} set()\n"

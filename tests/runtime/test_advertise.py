@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+from tests.support.processes import run_command
+
 NETWORKS = """
 ip link set lo up
 ip link add one type veth peer name two
@@ -73,12 +75,13 @@ CASES = [
 def test_the_address_that_routes_to_the_seeds_is_advertised():
     namespace = ["unshare", "-rn", "sh", "-ec"]
     try:
-        subprocess.run([*namespace, NETWORKS], check=True, capture_output=True)
+        run_command(*namespace, NETWORKS, text=False)
     except (OSError, subprocess.CalledProcessError):
         pytest.skip("needs unshare, ip, user namespaces and IPv6")
     cases = json.dumps([case[:2] for case in CASES])
-    command = [*namespace, NETWORKS + 'exec "$@"', "sh", sys.executable, "-c", PROGRAM, cases]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = run_command(
+        *namespace, NETWORKS + 'exec "$@"', "sh", sys.executable, "-c", PROGRAM, cases, check=False
+    )
     assert done.returncode == 0, done.stderr
     found, joined, logged = json.loads(done.stdout)
     for (listen, seeds, expected), result in zip(CASES, found, strict=True):

@@ -18,9 +18,8 @@ from rapid.proto.codec import Encoder
 from rapid.proto.frames import FrameWriter
 from rapid.protocol.messages import GossipBatch, Message, Probe, Snapshot
 from rapid.runtime.member_run import MemberRun
-from tests.internals import run_of
-
-from .library_loop import until
+from tests.support.internals import run_of
+from tests.support.waiting import until, wait_until
 
 ANY = "127.0.0.1:0"
 
@@ -28,10 +27,11 @@ ANY = "127.0.0.1:0"
 @pytest.fixture(autouse=True)
 def nothing_is_left_behind() -> Iterator[None]:
     yield
-    deadline = time.monotonic() + 10
-    while any(thread.name == "rapid" for thread in threading.enumerate()):
-        assert time.monotonic() < deadline, "the runtime's thread lives on"
-        time.sleep(0.005)
+    wait_until(
+        lambda: all(thread.name != "rapid" for thread in threading.enumerate()),
+        "the runtime's thread lives on",
+        within=10,
+    )
 
 
 async def test_one_founds_and_reads_its_view() -> None:

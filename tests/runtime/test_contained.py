@@ -17,8 +17,7 @@ from rapid import Cluster, Settings, blocking
 from rapid.detection.failure_detector import FailureDetector, WindowedDetector
 from rapid.runtime.contained import DETECTOR_REPLACED, ContainedDetector
 from rapid.views.view import ViewChange
-
-from .library_loop import until
+from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 LOCAL = Settings.local()

@@ -13,8 +13,7 @@ from rapid import discovery
 from rapid.log import flush
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.runtime.directory import Registration
-
-from .library_loop import until
+from tests.support.waiting import until
 
 ID = NodeId(bytes(range(16)))
 AT = Endpoint("127.0.0.1", 1)

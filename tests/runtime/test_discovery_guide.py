@@ -12,10 +12,11 @@ import pytest
 
 import rapid
 from rapid import Settings
+from tests.support.ports import free_port
+from tests.support.waiting import until
 from tests.transport.names import Names, loopbacks
 
-from .library_loop import until
-from .test_addresses import V4, free_port, member, until_all_agree
+from .test_addresses import V4, member, until_all_agree
 
 GUIDE = Path(__file__).parents[2] / "docs" / "discovery.md"
 

@@ -14,9 +14,10 @@ import rapid
 from rapid import Change, Cluster, Evicted, RejoinDelayed, RejoinFailed, Settings, SettingsError, blocking
 from rapid.agent.agent_config import AgentConfig
 from rapid.views.status import MemberState
+from tests.support.ports import free_port
+from tests.support.waiting import until
 
-from .library_loop import until
-from .test_addresses import V4, free_port, member, until_all_agree
+from .test_addresses import V4, member, until_all_agree
 
 LOCAL = Settings.local()
 SEED, ID = "127.0.0.1:7400", "c0" * 16

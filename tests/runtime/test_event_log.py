@@ -20,8 +20,7 @@ from rapid.protocol.outputs import Left, NetworkQuality, OtherClusterFound, Quor
 from rapid.runtime.event_log import NAMES_LIMIT, Lifecycle
 from rapid.testing import VirtualNetwork, virtual
 from rapid.views.view import View, ViewChange, ViewGap
-
-from .library_loop import until
+from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 LOCAL = Settings.local()

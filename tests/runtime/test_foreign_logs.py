@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import logging
-import subprocess
-import sys
 import threading
 from asyncio import log as asyncio_log
 from collections.abc import Iterator
@@ -14,6 +12,7 @@ import pytest
 
 from rapid.log import log
 from rapid.runtime.foreign_logs import LOGGERS, relayed
+from tests.support.processes import run_python
 
 BLOCKED = """
 import logging, threading
@@ -46,9 +45,7 @@ with blocking.Cluster("127.0.0.1:0", settings=S) as a:
 
 
 def test_a_member_goes_on_while_a_handler_of_grpcs_debug_lines_blocks() -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", BLOCKED], capture_output=True, text=True, timeout=40, check=False
-    )
+    done = run_python("-c", BLOCKED, timeout=40, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (0, "2 True\n", "")
 
 
@@ -133,9 +130,7 @@ def test_the_last_resort_is_not_asked_for_what_asyncio_logs_there() -> None:
         "thread = threading.Thread(target=work); thread.start(); thread.join()\n"
         "from rapid.log import flush; flush(10)\n"
     )
-    done = subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, timeout=40, check=False
-    )
+    done = run_python("-c", program, timeout=40, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
 
 

@@ -12,9 +12,8 @@ import pytest
 import rapid
 from rapid import Cluster, Settings
 from tests.docs.programs import defined_by
-from tests.internals import options_of
-
-from .library_loop import until
+from tests.support.internals import options_of
+from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 

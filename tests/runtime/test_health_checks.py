@@ -13,8 +13,7 @@ from rapid import Endpoint, Member, NodeId
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId
 from rapid.runtime.health_checks import HealthCheck, HealthChecks
-
-from .library_loop import until
+from tests.support.waiting import until
 
 
 def member(number: int, life: int = 0) -> Member:

@@ -14,9 +14,8 @@ import rapid
 from rapid import Cluster, Settings, blocking
 from rapid.runtime import process_exit
 from rapid.runtime.member_run import MemberRun
-from tests.internals import feed_of, run_of
-
-from .library_loop import until
+from tests.support.internals import feed_of, run_of
+from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 LOCAL = Settings.local()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import subprocess
 import sys
 import threading
 from types import SimpleNamespace
@@ -14,9 +13,9 @@ from structlog.testing import capture_logs
 from rapid import BindError, Cluster, Settings, StateError
 from rapid.runtime import loop_thread as module
 from rapid.runtime.loop_thread import EXIT_CONTAINED, THREAD_LOST
-from tests.internals import loop_of
-
-from .library_loop import until
+from tests.support.internals import loop_of
+from tests.support.processes import run_python
+from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 LOCAL = Settings.local()
@@ -140,9 +139,7 @@ asyncio.run(main())
 
 
 def test_a_thread_that_is_lost_ends_every_wait_and_a_later_start_works() -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", LOST], capture_output=True, text=True, timeout=40, check=False
-    )
+    done = run_python("-c", LOST, timeout=40, check=False)
     assert [line for line in done.stdout.splitlines() if THREAD_LOST not in line][-3:] == [
         "StateError StateError StateError",
         "503 None None StateError",
@@ -164,8 +161,7 @@ def test_a_child_that_ends_does_not_end_the_loop_of_its_parent() -> None:
         "os.waitpid(child, 0)\n"
         "with blocking.Cluster('127.0.0.1:0', settings=S) as again: print(again.view.size)\n"
     )
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False)
+    done = run_python("-W", "ignore::DeprecationWarning", "-c", program, timeout=20, check=False)
     assert done.stdout == "1\n", done.stderr
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import subprocess
 import sys
 from collections.abc import AsyncIterator, Hashable, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -18,9 +17,9 @@ from rapid import Cluster, JoinError, Settings, StateError, blocking
 from rapid.protocol.messages import Admitted, Decided, GossipBatch, Message, Snapshot
 from rapid.protocol.node import Node
 from rapid.views.view import ViewChange
-from tests.internals import feed_of, node_of, run_of
-
-from .library_loop import until
+from tests.support.internals import feed_of, node_of, run_of
+from tests.support.processes import run_command, run_python
+from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 LOCAL = Settings.local()
@@ -176,13 +175,8 @@ def removal(changes: blocking.Changes) -> rapid.Removal:
 @pytest.mark.parametrize("how", ENDS)
 def test_a_program_that_ends_has_left(how: str) -> None:
     with founder() as (cluster, changes):
-        done = subprocess.run(
-            [sys.executable, "-W", "ignore::DeprecationWarning", "-c", PROGRAM, str(cluster.endpoint), how],
-            capture_output=True,
-            text=True,
-            timeout=40,
-            check=False,
-        )
+        options = ("-W", "ignore::DeprecationWarning")
+        done = run_python(*options, "-c", PROGRAM, str(cluster.endpoint), how, timeout=40, check=False)
         assert done.returncode == ENDS[how], done.stderr
         assert removal(changes).left
         assert "ignored" not in done.stderr
@@ -191,7 +185,7 @@ def test_a_program_that_ends_has_left(how: str) -> None:
 def test_what_was_not_closed_is_named_in_a_warning() -> None:
     with founder() as (cluster, changes):
         command = [sys.executable, "-W", "default", "-c", PROGRAM, str(cluster.endpoint), "main returns"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=40, check=False)
+        done = run_command(*command, timeout=40, check=False)
         member = removal(changes).endpoint
         assert f"the member {member} was not closed before the process ended" in done.stderr
 
@@ -209,7 +203,7 @@ def test_a_member_whose_departure_nobody_agrees_on_holds_the_process_up_for_exit
         "a._cluster._run._driver._core.receive = lambda *args, **kwargs: None\n"
         "b._cluster._run._driver._core.receive = lambda *args, **kwargs: None\n"
     )
-    done = subprocess.run([sys.executable, "-c", program], timeout=20, check=False, capture_output=True)
+    done = run_python("-c", program, timeout=20, text=False, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
 
 
@@ -227,7 +221,7 @@ def test_a_task_that_a_provider_has_left_does_not_keep_the_process_from_ending()
         "    with blocking.Cluster('127.0.0.1:0', seeds=provide, settings=local):\n"
         "        pass\n"
     )
-    subprocess.run([sys.executable, "-c", program], timeout=30, check=True, capture_output=True)
+    run_python("-c", program, timeout=30, text=False)
 
 
 @pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="there are no named pipes here")
@@ -243,8 +237,7 @@ def test_a_file_of_seeds_that_hangs_does_not_keep_the_process_from_ending(tmp_pa
         "        print('late')\n"
         "asyncio.run(main())\n"
     )
-    command = [sys.executable, "-c", program, str(tmp_path / "seeds")]
-    done = subprocess.run(command, timeout=30, check=True, capture_output=True)
+    done = run_python("-c", program, str(tmp_path / "seeds"), timeout=30, text=False)
     assert done.stdout == b"late\n"
 
 

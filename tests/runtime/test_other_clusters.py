@@ -13,9 +13,10 @@ from rapid import Change, Cluster, Evicted, OtherClusterFound, Settings, ViewGap
 from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.runtime.seeds import FAILED
 from rapid.testing import VirtualNetwork, virtual
+from tests.support.ports import free_port
+from tests.support.waiting import until
 
-from .library_loop import until
-from .test_addresses import V4, free_port, member, until_all_agree
+from .test_addresses import V4, member, until_all_agree
 
 LOCAL = Settings.local()
 CURIOUS = Settings.local(seed_probe_interval=0.05)

@@ -13,9 +13,8 @@ import pytest
 from rapid.errors import BindError
 from rapid.overlay.member import Endpoint
 from rapid.transport import transport
+from tests.support.library_loop import on_library_loop
 from tests.transport.test_transport import Peer, peer
-
-from .library_loop import on_library_loop
 
 EVERYWHERE, HERE, ELSEWHERE = "0.0.0.0", "127.0.0.1", "203.0.113.1"
 

@@ -15,9 +15,8 @@ import rapid
 from rapid import Endpoint, discovery
 from rapid.discovery import SeedProvider
 from rapid.runtime.seeds import FAILED, PROVIDER, Discovery
+from tests.support.waiting import until
 from tests.transport.names import Names, loopbacks
-
-from .library_loop import until
 
 PORT = 7400
 ME = Endpoint("192.0.2.9", PORT)

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
 import pytest
+
+from tests.support.processes import run_python
 
 GATED = """
 import asyncio, sys, threading
@@ -140,8 +139,7 @@ asyncio.run(main())
 
 
 def succeeds(program: str) -> None:
-    command = [sys.executable, "-W", "error", "-c", program]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=50)
+    done = run_python("-W", "error", "-c", program, timeout=50, check=False)
     assert (done.returncode, done.stderr) == (0, "")
 
 

@@ -17,8 +17,8 @@ from rapid.protocol.messages import Message
 from rapid.runtime.state_file import StateFile
 from rapid.testing import VirtualNetwork, virtual
 from rapid.transport.transport import Transport
+from tests.support.waiting import until
 
-from .library_loop import until
 from .test_state_file import write
 
 ANY = "127.0.0.1:0"

@@ -27,6 +27,7 @@ from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import Decided, Snapshot
 from rapid.runtime.state_file import StateFile
 from tests.proto.strategies import ANY, messages
+from tests.support.processes import run_python, started
 
 ME = Endpoint("10.0.0.1", 7400)
 K = 3
@@ -295,9 +296,7 @@ assert file.load(ME, K).promised == Rank(9, 9)
 
 @pytest.mark.skipif(sys.platform == "win32", reason="there is no such limit")
 def test_a_full_disk_is_an_error_and_the_last_state_stays(tmp_path: Path) -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", FULL, str(tmp_path / "state")], capture_output=True, text=True, timeout=50
-    )
+    done = run_python("-c", FULL, str(tmp_path / "state"), timeout=50, check=False)
     assert done.returncode == 0, done.stderr
     assert content(tmp_path / "state") == plain(STATE._replace(promised=Rank(9, 9)))
 
@@ -321,7 +320,7 @@ def test_a_killed_process_leaves_its_last_state_and_no_lock(tmp_path: Path) -> N
     path = tmp_path / "state"
     for delay in (0.0, 0.01, 0.05, 0.1):
         command = [sys.executable, "-c", SAVE_FOREVER, str(path)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        with started(*command, stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None
             assert process.stdout.readline() == "1\n"
             with pytest.raises(StateFileError, match="another process uses it: end that one, or give each"):
@@ -368,9 +367,7 @@ OPEN = "import sys; from rapid.runtime.state_file import StateFile; StateFile(sy
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there are no forks")
 def test_a_forked_child_leaves_the_file_alone(tmp_path: Path) -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", FORK, str(tmp_path / "state")], capture_output=True, text=True, timeout=50
-    )
+    done = run_python("-c", FORK, str(tmp_path / "state"), timeout=50, check=False)
     assert done.returncode == 0, done.stderr
 
 
@@ -391,6 +388,6 @@ def test_the_lock_outlasts_a_copy_of_the_file_by_the_same_process(tmp_path: Path
         path.read_bytes()
         with pytest.raises(StateFileError, match="another process uses it"):
             StateFile(path)
-        other = subprocess.run([sys.executable, "-c", program, path], capture_output=True, text=True)
+        other = run_python("-c", program, path, check=False)
     assert "database is locked" in other.stderr
     assert content(path) == plain(STATE)

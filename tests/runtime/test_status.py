@@ -6,8 +6,7 @@ import pytest
 
 import rapid
 from rapid import Cluster, Evicted, MemberState, MemberStatus, Settings, ViewChange
-
-from .library_loop import until
+from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 LOCAL = Settings.local()

@@ -10,8 +10,7 @@ import pytest
 import rapid
 from rapid import Cluster, Settings, ViewChange
 from rapid.testing import VirtualNetwork, virtual
-
-from .library_loop import until
+from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 

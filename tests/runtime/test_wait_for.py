@@ -8,8 +8,7 @@ import pytest
 
 import rapid
 from rapid import Cluster, Settings, View
-
-from .library_loop import until
+from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import pickle
-import subprocess
-import sys
 from collections.abc import Callable
 
 import pytest
@@ -25,6 +23,7 @@ from rapid.simulation import (
     Uniform,
     World,
 )
+from tests.support.processes import run_python
 
 
 def cluster(n: int, seed: int = 1) -> World:
@@ -388,13 +387,7 @@ def test_events_do_not_depend_on_the_hash_seed() -> None:
     module = "rapid.simulation.random_worlds.by_seed"
     program = f"from {module} import run_seed; print([run_seed(seed).hash for seed in (21, 22)])"
     hashes = {
-        subprocess.run(
-            [sys.executable, "-c", program],
-            env={**os.environ, "PYTHONHASHSEED": number},
-            capture_output=True,
-            text=True,
-            check=True,
-        ).stdout
+        run_python("-c", program, env={**os.environ, "PYTHONHASHSEED": number}).stdout
         for number in ("0", "1", "2")
     }
     assert len(hashes) == 1

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 import rapid
 from rapid.testing.fixtures import _parse_seeds
+from tests.support.processes import run_python
 
 TESTS = """
 import asyncio, rapid.testing
@@ -34,8 +33,7 @@ def run_pytest(folder, *options):
     (folder / "conftest.py").write_text('pytest_plugins = ["rapid.testing.fixtures"]')
     (folder / "test_mine.py").write_text(TESTS)
     environment = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(Path(rapid.__file__).parents[1])}
-    command = [sys.executable, "-m", "pytest", "-q", *options]
-    ran = subprocess.run(command, cwd=folder, env=os.environ | environment, capture_output=True, text=True)
+    ran = run_python("-m", "pytest", "-q", *options, cwd=folder, env=os.environ | environment, check=False)
     return ran.stdout + ran.stderr
 
 

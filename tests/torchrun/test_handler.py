@@ -1,11 +1,12 @@
 """The contract of RendezvousHandler with real PyTorch, on loopback. Run by ``make torchrun``."""
 
 import socket
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
+
+from tests.support.waiting import wait_until
 
 api = pytest.importorskip("torch.distributed.elastic.rendezvous")
 
@@ -34,13 +35,6 @@ def create():
 def gather(handlers):
     with ThreadPoolExecutor(8) as pool:
         return list(pool.map(lambda handler: handler.next_rendezvous(), handlers))
-
-
-def wait_until(condition):
-    ends = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < ends
-        time.sleep(0.05)
 
 
 def test_a_group_shares_a_store_and_an_arrival_waits_until_the_exit_barrier(create):

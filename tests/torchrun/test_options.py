@@ -1,7 +1,5 @@
 """The options of the torchrun backend, and its entry point."""
 
-import subprocess
-import sys
 import tomllib
 from pathlib import Path
 
@@ -9,6 +7,7 @@ import pytest
 
 from rapid import Endpoint, SettingsError
 from rapid.torchrun.options import Options
+from tests.support.processes import run_python
 
 
 def test_options_reach_the_member():
@@ -53,5 +52,5 @@ def test_the_entry_point_loads_nothing_of_the_library():
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
     target = project["entry-points"]["torchrun.handlers"]["rapid"]
     program = f"import pkgutil, sys; assert callable(pkgutil.resolve_name({target!r})()); print(*sys.modules)"
-    loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    loaded = run_python("-c", program).stdout.split()
     assert not {"asyncio", "grpc", "structlog", "torch", "rapid"} & set(loaded)

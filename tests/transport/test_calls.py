@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import gc
 import os
-import subprocess
-import sys
 import threading
 import time
 from collections import Counter
@@ -29,7 +27,8 @@ from rapid.transport.grpc_import import grpc
 from rapid.transport.streams import CALLS_METHOD
 from rapid.transport.tls import TLS
 from rapid.transport.transport import Transport
-from tests.runtime.library_loop import until
+from tests.support.processes import run_python
+from tests.support.waiting import until
 
 from .authority import CertificateAuthority
 
@@ -358,7 +357,7 @@ def test_a_member_without_calls_does_not_import_them() -> None:
         "with rapid.blocking.Cluster('127.0.0.1:0'):\n"
         "    print([name for name in sys.modules if name.startswith('rapid.transport.call')])"
     )
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    done = run_python("-c", program)
     assert done.stdout.strip() == "[]"
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
-import subprocess
 import sys
 from collections import Counter
 from types import SimpleNamespace
@@ -26,7 +25,9 @@ from rapid.transport.capacity import (
     capacity,
     descriptor_limit,
 )
-from tests.runtime.library_loop import on_library_loop, until
+from tests.support.library_loop import on_library_loop
+from tests.support.processes import run_python
+from tests.support.waiting import until
 
 from .test_transport import Peer, peer
 
@@ -179,9 +180,7 @@ asyncio.run(main())
 
 @pytest.mark.skipif(sys.platform == "win32", reason="there is no such limit")
 def test_a_process_that_is_out_of_descriptors_says_so_and_recovers() -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", PROGRAM], capture_output=True, text=True, timeout=60, check=False
-    )
+    done = run_python("-c", PROGRAM, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
     assert "recovered" in done.stdout
     assert "never retrieved" not in done.stderr

@@ -6,14 +6,12 @@ import ast
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from rapid.transport import grpc_import as fork_support
 from rapid.transport.grpc_import import VARIABLE, is_safe
-
-ROOT = Path(__file__).parents[2]
+from tests.support.processes import ROOT, run_command, run_python
 
 FORKING = """
 import collections, multiprocessing, os, subprocess, sys
@@ -73,7 +71,7 @@ def forking(before: str = "", **environment: str) -> subprocess.CompletedProcess
     # a fork of a process with threads is warned of by newer Pythons, and is what this is about
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", before + FORKING]
     with_more = {name: value for name, value in os.environ.items() if name != VARIABLE} | environment
-    return subprocess.run(command, capture_output=True, text=True, timeout=50, check=False, env=with_more)
+    return run_command(*command, timeout=50, env=with_more, check=False)
 
 
 def test_children_beside_a_member_all_end_well_and_it_stays_one() -> None:
@@ -128,8 +126,7 @@ USES = [
 def used(first: str, second: str, use: str) -> list[str]:
     clean = {name: value for name, value in os.environ.items() if name != VARIABLE}
     program = USED.format(first=first, second=second, use=use)
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=55, check=False, env=clean)
+    done = run_python("-W", "ignore::DeprecationWarning", "-c", program, timeout=55, env=clean, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout.splitlines()
 
@@ -192,9 +189,8 @@ print(*[line["remedy"] for line in logs])
 
 
 def test_the_first_fork_that_may_harm_its_child_is_logged_with_what_to_do() -> None:
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", RISKY]
     clean = {name: value for name, value in os.environ.items() if name != VARIABLE}
-    done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False, env=clean)
+    done = run_python("-W", "ignore::DeprecationWarning", "-c", RISKY, timeout=30, env=clean, check=False)
     events, remedies = done.stdout.splitlines()
     assert events == '["children of this process may crash: gRPC\'s fork support is on"]', done.stderr
     assert f"{VARIABLE}=0" in remedies

@@ -10,7 +10,6 @@ import asyncio
 import os
 import re
 import socket
-import subprocess
 import sys
 from collections import Counter
 from collections.abc import AsyncIterator
@@ -23,7 +22,9 @@ from rapid.overlay.member import Endpoint
 from rapid.settings import Settings
 from rapid.transport import grpc_options
 from rapid.transport.streams import METHOD
-from tests.runtime.library_loop import on_library_loop, until
+from tests.support.library_loop import on_library_loop
+from tests.support.processes import run_command
+from tests.support.waiting import until
 
 from .test_limits import PREFACE, closed, http2
 from .test_transport import peer
@@ -174,5 +175,5 @@ def test_grpc_knows_the_experiment_that_the_agent_disables() -> None:
     (experiments,) = re.findall(r'^FEWER_THREADS = "(.*)"', source, re.MULTILINE)
     variables = {"GRPC_EXPERIMENTS": f"{experiments},-no_such_name", "GRPC_VERBOSITY": "ERROR"}
     command = [sys.executable, "-c", "import grpc; grpc.insecure_channel('ipv4:127.0.0.1:1').close()"]
-    done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=True)
+    done = run_command(*command, env=os.environ | variables)
     assert re.findall(r"Unknown experiment: (\w+)", done.stderr) == ["no_such_name"]

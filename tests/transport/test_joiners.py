@@ -9,7 +9,8 @@ from rapid.overlay.member import ClusterId, Member
 from rapid.protocol.messages import JoinRequest, ObserveRequest
 from rapid.settings import Settings
 from rapid.transport import transport
-from tests.runtime.library_loop import on_library_loop, until
+from tests.support.library_loop import on_library_loop
+from tests.support.waiting import until
 
 from .test_limits import limited
 from .test_transport import NODE, Peer, peer

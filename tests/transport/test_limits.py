@@ -25,7 +25,8 @@ from rapid.transport import grpc_options, streams, transport
 from rapid.transport.capacity import capacity
 from rapid.transport.resolver import target
 from rapid.transport.streams import METHOD
-from tests.runtime.library_loop import on_library_loop, until
+from tests.support.library_loop import on_library_loop
+from tests.support.waiting import until
 
 from .test_transport import Peer, peer
 

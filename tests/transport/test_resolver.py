@@ -14,7 +14,8 @@ import pytest
 from rapid.overlay.member import Endpoint
 from rapid.transport import outbound_stream, resolver
 from rapid.transport.resolver import LOOKUPS, LOOKUPS_DELAYED, Resolver
-from tests.runtime.library_loop import on_library_loop, until
+from tests.support.library_loop import on_library_loop
+from tests.support.waiting import until
 from tests.transport.names import Names, loopbacks
 
 from .authority import CertificateAuthority

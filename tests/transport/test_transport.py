@@ -23,7 +23,8 @@ from rapid.transport.resolver import target
 from rapid.transport.streams import METHOD
 from rapid.transport.tls import TLS
 from rapid.transport.transport import Transport
-from tests.runtime.library_loop import on_library_loop, until
+from tests.support.library_loop import on_library_loop
+from tests.support.waiting import until
 
 NODE = NodeId(b"n" * 16)
 ANY = Endpoint("127.0.0.1", 0)

@@ -1,16 +1,16 @@
 """Server processes for the tests with real clients."""
 
-import asyncio
 import os
 import signal
 import socket
 import subprocess
 import sys
-import time
 from contextlib import suppress
-from pathlib import Path
+from functools import partial
 
-ROOT = Path(__file__).parents[2]
+from tests.support import waiting
+from tests.support.processes import ROOT
+
 NGINX = """
 daemon off; master_process off; pid nginx.pid; error_log nginx.log;
 events {}
@@ -34,23 +34,13 @@ http {
 """
 
 
-def free_port():
-    with socket.socket() as trial:
-        trial.bind(("127.0.0.1", 0))
-        return trial.getsockname()[1]
-
-
 def listens(port):
     with socket.socket() as trial:
         return trial.connect_ex(("127.0.0.1", port)) == 0
 
 
-async def until(condition, what, seconds=120):
-    deadline = time.monotonic() + seconds
-    while not (result := await found if asyncio.iscoroutine(found := condition()) else found):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        await asyncio.sleep(0.2)
-    return result
+# servers start slowly, and asking them is costly
+until = partial(waiting.until, within=120, every=0.2)
 
 
 class Servers:

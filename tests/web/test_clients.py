@@ -8,7 +8,9 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from .servers import Servers, free_port, listens, until
+from tests.support.ports import free_port
+
+from .servers import Servers, listens, until
 
 pytestmark = pytest.mark.web
 

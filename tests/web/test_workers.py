@@ -8,8 +8,9 @@ import httpx2
 import pytest
 
 from tests.docs.blocks import ROOT, python
+from tests.support.ports import free_port
 
-from .servers import Servers, free_port, until
+from .servers import Servers, until
 
 pytestmark = pytest.mark.web
 

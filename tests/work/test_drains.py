@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 import rapid
 from rapid import FencingToken, HashRing, QuorumLost, View
 from rapid.runtime.lease import current
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 from .fakes import CLUSTER, ME, WINNER, Stage, change
 

@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 import rapid
 from rapid import FencingToken, LeaseLost, QuorumLost, ViewGap
 from rapid.runtime.lease import current
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 from .fakes import CLUSTER, LOSER, WINNER, Job, Stage, change, following, token, view
 

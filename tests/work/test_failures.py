@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 import rapid
 from rapid import Cluster, FencingToken, Member
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 from .fakes import ANY, LOSER, WINNER, Job, Stage, change, following, token
 

@@ -14,7 +14,7 @@ import pytest
 import rapid
 from rapid import Cluster, Endpoint, FencingToken, MemberState, Settings
 from rapid.testing import virtual
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 
 class Ledger:

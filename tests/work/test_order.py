@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 import rapid
 from rapid import Change, Evicted, FencingToken, QuorumLost, ViewChange, ViewGap
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 from .fakes import CLUSTER, LOSER, ME, WINNER, Job, Stage, change, following, token, view
 

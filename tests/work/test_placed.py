@@ -10,7 +10,7 @@ import pytest
 
 import rapid
 from rapid import Evicted, FencingToken, SettingsError, View, ViewGap
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 from .fakes import CLUSTER, LOSER, ME, OTHER, Stage, change, following, view
 

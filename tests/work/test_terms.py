@@ -20,7 +20,7 @@ from rapid import (
     ViewChange,
     ViewGap,
 )
-from tests.runtime.library_loop import until
+from tests.support.waiting import until
 
 from .fakes import CLUSTER, LOSER, ME, OTHER, WINNER, Job, Stage, change, following, token, view
 

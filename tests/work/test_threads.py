@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 import inspect
-import subprocess
-import sys
 import threading
-import time
 from collections import Counter
-from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
@@ -17,17 +13,12 @@ from structlog.testing import capture_logs
 
 import rapid
 from rapid import Endpoint, FencingToken, Settings, View, blocking
+from tests.support.processes import run_python
+from tests.support.waiting import wait_until
 
 from .fakes import ANY, Job
 
 SHARDS = tuple(range(8))
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 45
-    while not condition():
-        assert time.monotonic() < deadline, "it did not come true"
-        time.sleep(0.005)
 
 
 def member(*seeds: blocking.Cluster, lease: float = 0.5) -> blocking.Cluster:
@@ -80,7 +71,7 @@ def test_the_leader_calls_the_function_until_the_block_ends(exclusive: bool) -> 
 
     with member() as cluster:
         with blocking.singleton(cluster, run, exclusive=exclusive) as single:
-            until(lambda: tokens)
+            wait_until(lambda: tokens)
             assert single.token == tokens[0] == cluster.view.token
         assert tokens == []
         assert single.token is None
@@ -91,14 +82,14 @@ def test_each_shard_runs_on_one_member_at_a_time() -> None:
     with ExitStack() as stack:
         first = stack.enter_context(member())
         mine = stack.enter_context(blocking.shards(first, SHARDS, work, drain=work.drain))
-        until(lambda: len(mine.running) == len(SHARDS))
+        wait_until(lambda: len(mine.running) == len(SHARDS))
         for _ in range(2):
             with member(first) as other, blocking.shards(other, SHARDS, work) as theirs:
-                until(lambda: theirs.running and len(mine.running) + len(theirs.running) == len(SHARDS))
+                wait_until(lambda: theirs.running and len(mine.running) + len(theirs.running) == len(SHARDS))
                 moved = theirs.running
                 assert sorted([*mine.running, *moved]) == list(SHARDS)
                 assert set(moved) <= set(work.drained)
-            until(lambda: len(mine.running) == len(SHARDS))
+            wait_until(lambda: len(mine.running) == len(SHARDS))
     assert work.overlaps == []
     assert not +work.now
 
@@ -110,11 +101,11 @@ def test_a_function_places_the_shards() -> None:
 
     work = Work()
     with member() as first, blocking.shards(first, place, work) as mine:
-        until(lambda: len(mine.running) == len(SHARDS))
+        wait_until(lambda: len(mine.running) == len(SHARDS))
         with member(first) as other, blocking.shards(other, place, work) as theirs:
-            until(lambda: len(theirs.running) == len(SHARDS) / 2)
+            wait_until(lambda: len(theirs.running) == len(SHARDS) / 2)
             assert {shard % 2 for shard in theirs.running} == {int(other.endpoint > first.endpoint)}
-        until(lambda: len(mine.running) == len(SHARDS))
+        wait_until(lambda: len(mine.running) == len(SHARDS))
     assert work.overlaps == []
 
 
@@ -128,9 +119,9 @@ def test_a_function_that_goes_on_after_the_lease_is_logged_and_counted() -> None
         first.wait_for(2, timeout=10)
         leader, other = (first, second) if first.is_leader() else (second, first)
         with blocking.singleton(leader, run, exclusive=True, name="") as single:
-            until(lambda: single.token)
+            wait_until(lambda: single.token)
             other.close()  # without it there is no majority
-            until(lambda: leader.stats["exclusive_overruns"])
+            wait_until(lambda: leader.stats["exclusive_overruns"])
             may_end.set()
         leader.close()
     assert [entry["run"] for entry in logs if "after the lease" in entry["event"]] == [repr(run)]
@@ -144,7 +135,7 @@ def test_a_function_that_raises_is_called_again() -> None:
         raise KeyError("mine")
 
     with member() as cluster, capture_logs() as logs, blocking.singleton(cluster, run, retry=0.001):
-        until(lambda: len(calls) > 2)
+        wait_until(lambda: len(calls) > 2)
     assert any("run again" in entry["event"] for entry in logs)
 
 
@@ -157,7 +148,7 @@ def test_without_retry_the_block_raises_at_its_end() -> None:
 
     def block(cluster: blocking.Cluster) -> None:
         with capture_logs() as logs, blocking.shards(cluster, [1], run, retry=None):
-            until(lambda: any("has failed" in entry["event"] for entry in logs))
+            wait_until(lambda: any("has failed" in entry["event"] for entry in logs))
 
     with member() as cluster, pytest.raises(KeyError):
         block(cluster)
@@ -170,7 +161,7 @@ def test_the_blocks_own_error_is_what_is_raised() -> None:
 
     def block(cluster: blocking.Cluster) -> None:
         with capture_logs() as logs, blocking.singleton(cluster, run, retry=None):
-            until(lambda: any("has failed" in entry["event"] for entry in logs))
+            wait_until(lambda: any("has failed" in entry["event"] for entry in logs))
             raise IndexError("of the block")
 
     with member() as cluster, pytest.raises(IndexError):
@@ -220,6 +211,5 @@ print("parent")
 
 
 def test_a_forked_child_leaves_the_block_and_nothing_happens() -> None:
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORK]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=40, check=False)
+    done = run_python("-W", "ignore::DeprecationWarning", "-c", FORK, timeout=40, check=False)
     assert done.stdout == "child\nparent\n", done.stderr

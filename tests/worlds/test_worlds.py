@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-import subprocess
 import sys
 from itertools import count, islice
 from random import Random
 
 import pytest
 
+from tests.support.processes import run_command
 from tests.worlds.__main__ import ROOT, replay
 from tests.worlds.plan import draw_plan
 from tests.worlds.planted import PLANTED
@@ -33,7 +33,7 @@ def test_worlds_repeat_in_another_process() -> None:
 @pytest.mark.verify
 def test_many_worlds_keep_all_promises() -> None:
     command = [sys.executable, "-m", "tests.worlds", "--seeds", "100-1099", "--jobs", "2", "--replay", "40"]
-    ran = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    ran = run_command(*command, cwd=ROOT, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr
     for occurrence in (
         "states moved",

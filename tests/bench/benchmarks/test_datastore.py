@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -18,6 +17,7 @@ from rapid.bench.checkout import ROOT
 from rapid.bench.network import obstacle
 from rapid.bench.rings import most_rings, rings
 from tests.bench.fakes import environment, read_measurements
+from tests.support.processes import run_command
 
 EVERYONE = [f"10.77.0.{number}:7400" for number in range(1, 17)]
 
@@ -138,7 +138,7 @@ def test_a_black_hole_changes_the_views_of_heartbeats_and_not_of_rapid(tmp_path,
     command = [sys.executable, "-m", "benchmarks.applications.datastore", "--out", str(tmp_path)]
     command += ["--servers", "12", "--clients", "4", "--rate", "50", "--settle", "3"]
     command += ["--before", "3", "--after", "10"]
-    done = subprocess.run(command, cwd=ROOT, env=environment(), capture_output=True, text=True, check=False)
+    done = run_command(*command, cwd=ROOT, env=environment(), check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     runs = read_measurements(tmp_path / "db")
     assert all(run["dropped_packets"] > 0 for run in runs.values())

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -20,6 +19,7 @@ from examples.service_discovery.backend import serve
 from rapid.bench.addresses import free_addresses
 from rapid.bench.checkout import ROOT
 from tests.bench.fakes import environment, read_measurements
+from tests.support.processes import run_command
 
 needs_nginx = pytest.mark.skipif(
     shutil.which("nginx", path=f"{os.environ.get('PATH', '')}:/usr/sbin") is None,
@@ -86,7 +86,7 @@ def test_a_small_run_of_the_benchmark_writes_results_and_a_figure(tmp_path, monk
     command = [sys.executable, "-m", "benchmarks.applications.discovery", "--out", str(tmp_path)]
     command += ["--peers", "rapid", "--backends", "4", "--failures", "1", "--rate", "20"]
     command += ["--settle", "0.5", "--before", "1", "--after", "8"]
-    done = subprocess.run(command, cwd=ROOT, env=environment(), capture_output=True, text=True, check=False)
+    done = run_command(*command, cwd=ROOT, env=environment(), check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     run = read_measurements(tmp_path / "db")["rapid"]
     assert run["failed_requests"] < run["requests"] == 180

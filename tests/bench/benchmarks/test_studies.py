@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 
 import pytest
 
+from tests.support.processes import run_command
+
 
 def lines_of(*command: str) -> list[str]:
     command = (sys.executable, "-m", *command)
-    run = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
+    run = run_command(*command, timeout=60)
     return run.stdout.splitlines()
 
 

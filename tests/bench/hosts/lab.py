@@ -13,9 +13,9 @@ import signal
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import yaml
@@ -23,6 +23,7 @@ import yaml
 from rapid.bench.checkout import ROOT
 from rapid.bench.network import Host, Network
 from tests.bench.fakes import RUN
+from tests.support import waiting
 
 HOSTS = 6
 SMALL_DISK = "/run/small"
@@ -66,11 +67,7 @@ time.time = lambda: time.time_ns() / 1e9 + float(pathlib.Path("/run/own/offset")
 """
 
 
-def wait_until(condition: Callable[[], object], what: str, seconds: float = 90) -> None:
-    end = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < end, f"timed out: {what}"
-        time.sleep(0.05)
+wait_until = partial(waiting.wait_until, within=90, every=0.05)
 
 
 def create_key(file: Path) -> str:
@@ -112,7 +109,7 @@ class Server:
         isolate = ("unshare", "--mount", "--pid", "--mount-proc", "--kill-child")
         command = self.host.command("setpriv", "--pdeathsig", "KILL", *isolate, "sh", "-c", script)
         self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
-        wait_until(self._listens, f"{self.name} does not listen; see {self.directory}/sshd.log", 20)
+        wait_until(self._listens, f"{self.name} does not listen; see {self.directory}/sshd.log", within=20)
 
     def power_off(self) -> None:
         if self._process is not None:
@@ -202,7 +199,7 @@ class Benchmark:
         return self._output.read_text()
 
     def wait_for(self, text: str) -> None:
-        wait_until(lambda: text in self.output or self.process.poll() is not None, text, 240)
+        wait_until(lambda: text in self.output or self.process.poll() is not None, text, within=240)
         assert text in self.output, self.output
 
     def interrupt(self) -> None:
@@ -263,7 +260,7 @@ class Lab:
 
     def assert_clean(self, seconds: float = 5) -> None:
         with suppress(AssertionError):
-            wait_until(lambda: not self.traces(), "", seconds)
+            wait_until(lambda: not self.traces(), within=seconds)
         assert not (left := self.traces()), "left behind:\n" + "\n".join(left)
 
     def stop_benchmarks(self) -> None:

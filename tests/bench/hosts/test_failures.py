@@ -133,7 +133,9 @@ def test_a_host_that_is_cut_off_cleans_up_by_itself(lab: Lab, tmp_path: Path) ->
     lab.network.drop(*between([faulty.host], [lab.controller]))
     benchmark.wait_for(f"spoiled: host {faulty.name}: lost: no answer")
     # only the SSH server's own session waits for the network
-    wait_until(lambda: all(trace.startswith("sshd") for trace in faulty.traces()), "traces are left", 40)
+    wait_until(
+        lambda: all(trace.startswith("sshd") for trace in faulty.traces()), "traces are left", within=40
+    )
     benchmark.finish(1)
     faulty.power_off()
     assert outcomes(benchmark) == [SPOILED]

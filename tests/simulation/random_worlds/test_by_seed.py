@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
-import sys
 from collections import Counter
 
 import pytest
@@ -32,6 +30,7 @@ from rapid.simulation.random_worlds.writing import WritingFleet, WritingForcing,
 from tests.simulation import voting_mutants as voting
 from tests.simulation import world_mutants as mutants
 from tests.simulation.mutants import Mutant
+from tests.support.processes import run_python
 
 KINDS = [
     OneFaulty,
@@ -149,13 +148,7 @@ def test_a_world_is_replayed_by_its_seed_and_its_checks_run(kind: type[RandomWor
 def test_no_kind_depends_on_the_hash_seed() -> None:
     seeds = [4, 7, 9, 25, 31, 32, 37, 39]
     program = f"from {run_seed.__module__} import run_seed\nprint([run_seed(s).hash for s in {seeds}])"
-    printed = subprocess.run(
-        [sys.executable, "-c", program],
-        env={**os.environ, "PYTHONHASHSEED": "1"},
-        capture_output=True,
-        text=True,
-        check=True,
-    ).stdout
+    printed = run_python("-c", program, env={**os.environ, "PYTHONHASHSEED": "1"}).stdout
     assert printed.strip() == str([run_seed(seed).hash for seed in seeds])
 
 

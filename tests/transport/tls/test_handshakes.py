@@ -9,7 +9,8 @@ from rapid import TLS, Endpoint
 from rapid.errors import BindError
 from rapid.protocol.messages import Restarted
 from rapid.transport.handshake import handshake_problem
-from tests.runtime.library_loop import on_library_loop, until
+from tests.support.library_loop import on_library_loop
+from tests.support.waiting import until
 from tests.transport.authority import CertificateAuthority
 from tests.transport.test_transport import NODE, peer
 

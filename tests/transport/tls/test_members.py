@@ -17,7 +17,8 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId
 from rapid.protocol.messages import GossipBatch
 from rapid.transport.transport import PLAINTEXT
-from tests.runtime.library_loop import on_library_loop, until
+from tests.support.library_loop import on_library_loop
+from tests.support.waiting import until
 from tests.transport.authority import CertificateAuthority
 from tests.transport.test_transport import Peer, peer
 

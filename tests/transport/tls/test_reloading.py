@@ -14,7 +14,8 @@ from structlog.testing import capture_logs
 from rapid import TLS, Endpoint
 from rapid.transport import credentials
 from rapid.transport.credentials import REFUSED
-from tests.runtime.library_loop import on_library_loop, until
+from tests.support.library_loop import on_library_loop
+from tests.support.waiting import until
 from tests.transport.authority import CertificateAuthority, replace
 from tests.transport.test_transport import peer
 

@@ -7,7 +7,8 @@ import grpc
 from rapid import Endpoint
 from rapid.protocol.messages import Restarted
 from rapid.transport.streams import IDENTITY_MISMATCH
-from tests.runtime.library_loop import on_library_loop, until
+from tests.support.library_loop import on_library_loop
+from tests.support.waiting import until
 from tests.transport.authority import CertificateAuthority
 from tests.transport.test_transport import NODE, peer
 

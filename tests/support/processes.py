@@ -1,26 +1,56 @@
-"""Real processes for these tests, and waiting for what they do."""
-
-from __future__ import annotations
+"""Starting processes, none of which outlives its test. ``options`` are those of :mod:`subprocess`."""
 
 import asyncio
 import re
 import signal
 import subprocess
 import sys
-import time
-from contextlib import suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
-WITHIN = 60.0
+from .waiting import until
+
+ROOT = Path(__file__).parents[2]
 RAPID = (sys.executable, "-m", "rapid")
 
 
-async def until(condition, describe=lambda: ""):
-    ends = time.monotonic() + WITHIN
-    while not (result := condition()):
-        assert time.monotonic() < ends, f"not within {WITHIN} s: {describe()}"
-        await asyncio.sleep(0.02)
-    return result
+def run_command(*command, check=True, text=True, **options):
+    """Run a command to its end and capture its output. With ``check``, a failure raises and shows it."""
+    done = subprocess.run(command, capture_output=True, text=text, check=False, **options)
+    try:
+        if check:
+            done.check_returncode()
+    except subprocess.CalledProcessError as error:
+        error.add_note(f"{done.stdout}{done.stderr}")
+        raise
+    return done
+
+
+def run_python(*arguments, **options):
+    """Run this interpreter as :func:`run_command` does."""
+    return run_command(sys.executable, *arguments, **options)
+
+
+@contextmanager
+def started(*command, **options):
+    """Yield a running process, and kill it if it outlives the block."""
+    with subprocess.Popen(command, **options) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+@asynccontextmanager
+async def started_on_loop(*command, **options):
+    """Yield a process of asyncio, and kill it if it outlives the block."""
+    process = await asyncio.create_subprocess_exec(*command, **options)
+    try:
+        yield process
+    finally:
+        with suppress(ProcessLookupError):
+            process.kill()
+        await process.communicate()  # closes its pipes
 
 
 def is_running(pid):

@@ -20,10 +20,3 @@ def on_library_loop(test: Callable[..., Coroutine[None, None, None]]) -> Callabl
             home.leave()
 
     return run
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Wait for a condition; TimeoutError when it does not come true."""
-    async with asyncio.timeout(45.0):
-        while not condition():  # noqa: ASYNC110 - any condition, on any thread
-            await asyncio.sleep(0.005)
