@@ -6,7 +6,6 @@ import argparse
 import dataclasses
 import json
 import os
-import subprocess
 import sys
 
 import pytest
@@ -36,6 +35,7 @@ from rapid.cli.agent import configure, given
 from rapid.detection.alert import Alert, Status
 from rapid.log import log
 from rapid.testing import virtual
+from tests.support.processes import run_python
 
 A, B, C = (Endpoint("10.0.0.1", port) for port in (7400, 7401, 7402))
 ID = NodeId(bytes(16))
@@ -175,7 +175,7 @@ def test_a_policy_that_somebody_chose_stays() -> None:
         "import os; os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0)); "
         "from rapid.cli import agent; agent._use_batch_scheduling(); print(os.sched_getscheduler(0))"
     )
-    said = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout
+    said = run_python("-c", script).stdout
     assert int(said) == os.SCHED_IDLE
 
 

@@ -15,7 +15,7 @@ import pytest
 
 from rapid.agent.fleet import AgentProcess, Fleet
 from tests.processes.waiting import until
-from tests.runtime import library_loop
+from tests.support import waiting
 
 TENANTS = [f"tenant-{number}" for number in range(100)]
 
@@ -53,7 +53,7 @@ class Service:
 
     async def stop(self, number: int) -> None:
         del self.urls[number]
-        await library_loop.until(lambda: not self.in_flight[number])
+        await waiting.until(lambda: not self.in_flight[number])
         self.replicas[number].terminate()
         await until(self.fleet, lambda: self.replicas[number].ended)
 

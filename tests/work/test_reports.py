@@ -2,8 +2,6 @@
 
 import asyncio
 import dataclasses
-import subprocess
-import sys
 import threading
 import time
 
@@ -13,7 +11,8 @@ from structlog.testing import capture_logs
 import rapid
 from rapid.runtime.environment import MACHINE
 from rapid.work.job import retry_pause
-from tests.runtime.library_loop import until
+from tests.support.processes import run_python
+from tests.support.waiting import until
 
 from .fakes import CLUSTER, WINNER, Stage, change
 from .service import forever, in_virtual_time
@@ -31,9 +30,7 @@ asyncio.run(main())
 
 
 def test_an_exception_is_printed_without_any_logging_setup():
-    done = subprocess.run(
-        [sys.executable, "-c", TYPO], capture_output=True, text=True, timeout=50, check=True
-    )
+    done = run_python("-c", TYPO, timeout=50)
     assert "a singleton failed and is run again" in done.stderr
     assert "NameError: name 'tpyo'" in done.stderr
 
