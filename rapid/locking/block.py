@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import (
     AbstractAsyncContextManager,
@@ -11,6 +10,7 @@ from contextlib import (
     asynccontextmanager,
     contextmanager,
 )
+from math import inf
 from typing import Self, cast
 
 from rapid.cluster import Cluster
@@ -142,8 +142,8 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
             with claims.use(claim, optional=optional) as held, guard.cancelling(held):
                 yield held
         finally:
-            claims.release(claim)
-            await changed.until(lambda: claim.is_confirmed, clock() + claim.time_to_confirm(sys.exception()))
+            patience = claims.release(claim)
+            await changed.until(lambda: claim.is_confirmed, clock() + patience)
 
 
 class _Guard(WorkLease):
@@ -153,7 +153,7 @@ class _Guard(WorkLease):
     _timer: asyncio.TimerHandle
 
     def __init__(self) -> None:
-        super().__init__(lambda: self.held.expires_at)
+        super().__init__(lambda: -inf)
         self._task: Task | None = None
         self._cancellations = 0
 
@@ -164,6 +164,7 @@ class _Guard(WorkLease):
             yield
             return
         self.held, self._task, others = held, task, task.cancelling()
+        self._until = lambda: held.expires_at
         self._start_timer(task)
         try:
             yield

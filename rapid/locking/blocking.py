@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import threading
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -64,14 +63,14 @@ def hold_on_thread(
     from rapid.blocking import _require_no_loop
 
     _require_no_loop()
-    decided, confirmed = threading.Event(), threading.Event()
-    claim = service.claim(name, timeout, limit, lambda: (confirmed if claim.is_confirmed else decided).set())
+    changed = threading.Event()
+    claim = service.claim(name, timeout, limit, changed.set)
     try:
         service.claims.add(claim)
-        decided.wait(min(claim.patience, threading.TIMEOUT_MAX))
+        changed.wait(min(claim.patience, threading.TIMEOUT_MAX))
         with service.claims.use(claim, optional=optional) as held:
             yield held
     finally:
         if service.cluster._is_mine:
-            service.claims.release(claim)
-            confirmed.wait(claim.time_to_confirm(sys.exception()))
+            changed.clear()
+            changed.wait(service.claims.release(claim))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -63,18 +64,12 @@ class Claim:
     is_sent: bool = False
     verdict: HeldLock | RapidError | None = None
     must_stop: bool = False
-    is_released: bool = False
     is_confirmed: bool = False
     """Whether the grantor knows of the release."""
 
     @property
     def held(self) -> HeldLock | None:
         return self.verdict if isinstance(self.verdict, HeldLock) else None
-
-    def time_to_confirm(self, error: BaseException | None) -> float:
-        """Return how long a release waits for the grantor. An interrupted holder does not wait."""
-        is_ordinary = self.held and not self.must_stop and isinstance(error, Exception | None)
-        return CONFIRMATION_TIMEOUT if is_ordinary else 0.0
 
     def interrupt(self) -> None:
         self.must_stop = True
@@ -137,15 +132,17 @@ class Claims:
             cause = self.end or "this member's lease was not renewed"
             raise LeaseLost(f"the lock {claim.name!r} is lost: {cause}")
 
-    def release(self, claim: Claim) -> None:
-        """Give a lock up, or withdraw the request for it."""
+    def release(self, claim: Claim) -> float:
+        """Give a lock up, or withdraw the request for it. Return the seconds to wait for the confirmation."""
+        # an interrupted holder does not wait
+        waits = claim.held and not claim.must_stop and isinstance(sys.exception(), Exception | None)
         with self._lock:
-            claim.is_released = True
             if self.all.pop(claim.number, None) and claim.is_sent:
                 self._news[claim.number] = claim
             elif not claim.is_sent:
                 self._news.pop(claim.number, None)
         self._library.post(self.changed.fire)
+        return CONFIRMATION_TIMEOUT if waits else 0.0
 
     # the remaining methods run on the library's thread
 
@@ -166,9 +163,8 @@ class Claims:
         while not await self.changed.until(
             lambda: self._client.closed or not self.list_held(), self._clock() + CLOSE_PATIENCE
         ):
-            log.warning(
-                "a block of locks waits for its holders", items=[c.name for c in self.list_held()[:5]]
-            )
+            names = [claim.name for claim in self.list_held()[:5]]
+            log.warning("a block of locks waits for its holders", items=names)
         self._tenure.session = (inf,)  # ends the grantor's poll
         self.changed.fire()
 
@@ -212,8 +208,8 @@ class Claims:
             self._check_session(tenure, identity, session)
         with self._lock:
             news, self._news = self._news.values(), {}
-            gone = [claim for claim in news if claim.is_released]
-            listed = [claim for claim in (self.all.values() if is_new else news) if not claim.is_released]
+            gone = [claim for claim in news if claim.number not in self.all]
+            listed = [claim for claim in (self.all.values() if is_new else news) if claim.number in self.all]
             for claim in listed:
                 claim.is_sent = True
         self._unconfirmed += gone
@@ -237,7 +233,7 @@ class Claims:
         self._client.member.count("locks_granted", granted)
 
     def _read_verdict(self, claim: Claim, verdict: list[int] | str, tenure: Tenure) -> HeldLock | RapidError:
-        client = self._client
+        client, number = self._client, claim.number
         if verdict == BUSY:
             return WaitTimeout(f"the lock {claim.name!r} is held, and the timeout is 0")
         if isinstance(verdict, str):
@@ -245,7 +241,8 @@ class Claims:
             return Overloaded(f"the lock {claim.name!r} was refused: {verdict}")
 
         def until() -> float:
-            return -inf if claim.is_released or client.closed else tenure.until
+            # without the claim, which would make a cycle for the garbage collector
+            return tenure.until if number in self.all and not client.closed else -inf
 
         return HeldLock(claim.name, LockToken(tenure.identity[0], *verdict), until, client)
 

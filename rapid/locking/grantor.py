@@ -29,6 +29,8 @@ TIMEOUT = 10.0
 """Seconds for a call to a member."""
 PAUSE = 0.1
 """Seconds after a failed call."""
+BATCH = 200
+"""The most verdicts in one call. The thread that takes them must also renew the lease."""
 
 _serials: WeakKeyDictionary[LeaseClient, Iterator[int]] = WeakKeyDictionary()
 """One for each member, because its next block may grant in the same version."""
@@ -138,8 +140,8 @@ class Grantor:
             peer.session, asks = self._draw_token(), True
             try:
                 # a member without a lease refuses verdicts, and its releases must be heard all the same
-                for tells in itertools.chain([False], itertools.repeat(True)):
-                    self._apply(peer, *json.loads(await self._call(peer, polls=True, tells=tells)))
+                for batch in itertools.chain([0], itertools.repeat(BATCH)):
+                    self._apply(peer, *json.loads(await self._call(peer, batch, polls=True)))
                     warn_at = clock() + TIMEOUT
             except ServiceAbsent:
                 asks = False
@@ -156,18 +158,19 @@ class Grantor:
         """Send the verdicts that come up while the member keeps a poll."""
         while await peer.decided.until(lambda: peer.verdicts, inf):
             try:
-                await self._call(peer, polls=False, tells=True)
+                await self._call(peer, BATCH, polls=False)
             except CallError:
                 await asyncio.sleep(PAUSE)
 
-    async def _call(self, peer: _Peer, *, polls: bool, tells: bool) -> bytes:
-        verdicts, peer.verdicts = (peer.verdicts, {}) if tells else ({}, peer.verdicts)
+    async def _call(self, peer: _Peer, batch: int, *, polls: bool) -> bytes:
+        verdicts = {one: peer.verdicts.pop(one) for one in list(itertools.islice(peer.verdicts, batch))}
         identity, calls = [self._view.cluster_id, peer.member.node_id.hex()], self._views.client.member.calls
         request = json.dumps([identity, peer.session, polls, list(verdicts.items())]).encode()
         try:
             return await calls.request(peer.member.endpoint, self._views.name, request, TIMEOUT)
         except CallError:
             peer.verdicts |= {number: one for number, one in verdicts.items() if number in peer.entries}
+            peer.decided.fire()
             raise
 
     def _apply(self, peer: _Peer, is_whole: bool, gone: list[int], rows: list[list[Any]]) -> None:

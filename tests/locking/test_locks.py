@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import gc
 import pickle
 import threading
+import weakref
 
 import pytest
 
 import rapid
 from rapid import blocking
-from rapid.locking import claims, table
+from rapid.locking import claims, grantor, table
 from rapid.testing import virtual
 from tests.docs.programs import defined_by
 from tests.locking.stage import Stage
@@ -215,6 +217,26 @@ async def test_requests_past_a_limit_are_refused_at_once(network, monkeypatch):
     assert [one.error for one in waiting] == [None, None]
     assert [type(one.error) for one in (fourth_claim, third_waiter)] == [rapid.Overloaded] * 2
     assert a.stats["locks_refused"] == b.stats["locks_refused"] == 1
+
+
+@virtual
+async def test_a_burst_is_granted_in_batches_and_leaves_no_garbage(network, monkeypatch):
+    monkeypatch.setattr(grantor, "BATCH", 3)
+    stage = Stage(network)
+    _, a, _ = await stage.start(3)
+    seen = []
+
+    async def note(held):
+        seen.append(weakref.ref(held))
+
+    gc.disable()
+    try:
+        async with asyncio.timeout(0.1):
+            await asyncio.gather(*(stage.blocks[a].run(str(name), note) for name in range(20)))
+        await asyncio.sleep(2 * claims.PARK)
+        assert [ref() for ref in seen] == [None] * 20
+    finally:
+        gc.enable()
 
 
 @virtual

@@ -333,9 +333,14 @@ def forget_only_peers(real):
     return forget
 
 
-def hide_the_release(self, claim):
-    if claim.held is None:
-        self._news.pop(claim.number, None)
+def hide_withdrawals(real):
+    def release(self, claim):
+        was_held, patience = claim.held, real(self, claim)
+        if not was_held:
+            self._news.pop(claim.number, None)
+        return patience
+
+    return release
 
 
 def queue_first(self, entry):
@@ -356,7 +361,7 @@ def keep_unlisted_claims(real):
 
 
 def tell_in_each_poll(real):
-    return lambda self, peer, polls, tells: real(self, peer, polls=polls, tells=True)
+    return lambda self, peer, _, polls: real(self, peer, grantor.BATCH, polls=polls)
 
 
 async def nothing(*_):
@@ -386,7 +391,7 @@ RULES = {
     "stop-timer": (a_body_waits_while_its_lease_ends, 2, "not cancelled in time",
         plant(Claims, "_interrupt", lambda _: lambda self: None)),
     "absence": (a_block_ends_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),
-    "withdraw": (requests_are_given_up, 2, STUCK, plant(Claims, "release", then(hide_the_release))),
+    "withdraw": (requests_are_given_up, 2, STUCK, plant(Claims, "release", hide_withdrawals)),
     "withdraw-lease": (a_member_without_a_lease_gives_a_request_up, 2, STUCK,
         plant(Grantor, "_call", tell_in_each_poll)),
     "leave": (a_member_leaves_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),
