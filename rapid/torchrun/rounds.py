@@ -122,16 +122,14 @@ class Rounds:
         options, ticket, proposal = self._options, f"{random.getrandbits(64):x}", ""
         last_call = inf if self.stands_by else self._now()  # after a failure, the survivors are known
         while not self.is_closed:
-            await self._publish({JOB: options.job, TICKET: ticket, PORT: str(port), ROUND: proposal})
+            entry = {JOB: options.job, TICKET: ticket, PORT: str(port), ROUND: proposal}
+            is_published = await self._publish(entry)  # otherwise a withdrawal may still be on its way
             nodes, me = self._nodes, f"{self.cluster.node_id}/{ticket}"
             rounds = {key: node.metadata[ROUND] for key, node in nodes.items() if node.metadata[ROUND]}
             may_run = self._now() >= self._fenced_until and self.cluster.lease.valid
-            if (
-                may_run
-                and me in rounds
-                and set(rounds.values()) == {proposal} == {_digest(keys := [*rounds])}
-            ):
-                first = nodes[keys[0]]
+            is_complete = me in rounds and set(rounds.values()) == {proposal} == {_digest([*rounds])}
+            if is_complete and is_published and may_run:
+                keys, first = [*rounds], nodes[next(iter(rounds))]
                 return Group(proposal, keys, keys.index(me), (first.endpoint.host, int(first.metadata[PORT])))
             if is_spare := len(rounds.keys() - {me}) >= options.max_nodes:
                 self.stands_by = True
