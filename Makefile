@@ -239,7 +239,8 @@ bench-smoke: $(VENV)/.installed-bench
 # see docs/benchmarking.md; the report comes to build/paper
 ## the paper's experiments and all figures of the manual; INVENTORY=hosts.yml, PARTS=..., OPTIONS=--help
 paper: $(VENV)/.installed-paper
-	$(BIN)/python -m benchmarks.paper $(if $(INVENTORY),--inventory "$(INVENTORY)") $(addprefix --parts ,$(PARTS)) $(OPTIONS)
+	$(BIN)/python -m benchmarks.paper $(if $(INVENTORY),--inventory "$(INVENTORY)") $(addprefix --parts ,$(PARTS)) \
+		--pytorch $(PYTORCH)/bin/python $(OPTIONS)
 
 # see benchmarks/README.md; the figures and tables come to build/applications
 ## nginx behind the views of several libraries; OPTIONS=... for it

@@ -10,9 +10,12 @@ import os
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
+
+from benchmarks.output import Result, record
 
 ROOT = Path(__file__).parents[2]
 RELEASE = "bd8f075"
@@ -51,11 +54,14 @@ def main() -> None:
     parser.add_argument("--release", default=RELEASE, metavar="COMMIT", help="(default: that of 0.2.0)")
     parser.add_argument("--rounds", type=int, default=5, help="the table has their medians (default: 5)")
     parser.add_argument("--seconds", type=float, default=0.5, help="of each turn (default: 0.5)")
-    options = parser.parse_args()
+    record(compare(parser.parse_args()))
+
+
+def compare(options: argparse.Namespace) -> Iterator[Result]:
+    """Yield the medians of both versions for each case."""
     with tempfile.TemporaryDirectory() as release:
         archive = subprocess.check_output(["git", "archive", options.release, "rapid"], cwd=ROOT)
         subprocess.run(["tar", "x", "-C", release], input=archive, check=True)
-        print("| call | checkout, µs | release, µs | ratio |\n|---|---|---|---|")
         for case, (is_local, size) in CASES.items():
             with ExitStack() as stack:
                 callers = [
@@ -66,8 +72,9 @@ def main() -> None:
                 _, *turns = (
                     [one.measure(options.seconds) for one in callers] for _ in range(1 + options.rounds)
                 )
-            ours, theirs = (1e6 * median(column) for column in zip(*turns, strict=True))
-            print(f"| {case} | {ours:,.0f} | {theirs:,.0f} | {ours / theirs:.2f} |", flush=True)
+            ours, theirs = (1000 * median(column) for column in zip(*turns, strict=True))
+            values = {"median_ms": ours, "release_ms": theirs, "ratio": ours / theirs}
+            yield Result("call-ratios", "rapid", 1 if is_local else 2, values, case)
 
 
 if __name__ == "__main__":

@@ -113,6 +113,13 @@ def releases(results: Results) -> Table:
     return table
 
 
+def call_ratios(results: Results) -> Table:
+    """Return the latency of calls beside that of the last release."""
+    columns = {"ms": "median_ms", f"{label(RELEASES[0])}, ms": "release_ms", "ratio": "ratio"}
+    rows = split(results.where(experiment="call-ratios"), "{variant}")
+    return tabulate("Calls against the last release", "call", rows, columns)
+
+
 def bootstrap(results: Results) -> Table:
     """Return the bootstrap at several sizes, for this version, the releases and kinship."""
     runs = results.of("bootstrap").where(experiment="bootstrap")
@@ -235,6 +242,7 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "peers": peers,
     "bootstrap": bootstrap,
     "releases": releases,
+    "call-ratios": call_ratios,
     "larger": larger,
     "faults": faults,
     "noise": noise,

@@ -181,6 +181,8 @@ def _bootstrap(setup: Setup, number: int) -> Batches:
 
 def _releases(setup: Setup, number: int) -> Batches:
     yield [_bench(setup, "releases", ["lifecycle"], [OURS[0], *RELEASES], setup.scale.nodes, number, 45)], 1
+    options = "--rounds=1 --seconds=0.1" * setup.scale.is_small
+    yield [Step(f"calls-{number}", _python("benchmarks.calls.ratios", options), 30)], 1
 
 
 def _larger(setup: Setup, number: int) -> Batches:
@@ -259,7 +261,7 @@ def _details(setup: Setup, number: int) -> Batches:
         ("floor", "--runs=1", "--nodes=3 --runs=1 --settle=0 --window=1", 40),
         ("exclusive.changes", "--turns=8", "--members=4 --shards=8 --turns=2", 90),
         ("exclusive.many_shards", "", "100", 90),
-        ("calls.saturation", "", "--seconds=2 --callers=1", 310),
+        ("calls.saturation", "", "--seconds=8 --callers=1", 310),
         ("many_members", "--runs=3", "--members=6 --processes=2 --voters=3 --runs=1", 60),
         ("cuts", "", "--sizes=100 --joiners=20 --rounds=1", 60),
         ("locks", "--systems=rapid --seconds=1", "--systems=rapid --seconds=0.1 --names=100", 240),
@@ -366,7 +368,7 @@ PARTS = {
     "plain": Part("bootstrap, idle, crash, freeze and restarts of a plain program", _plain),
     "peers": Part("the same for the other libraries", _peers),
     "bootstrap": Part("bootstrap of 30, 100 and 200, beside the releases and kinship", _bootstrap),
-    "releases": Part("bootstrap, idle and crash beside the releases", _releases),
+    "releases": Part("bootstrap, idle, crash and calls beside the releases", _releases),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
     "faults": Part("packet loss and flip-flop; needs root", _faults),
     "noise": Part("loss on every link; needs root", _noise),
