@@ -3,32 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import warnings
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from concurrent.futures import Future
-from contextlib import suppress
 from dataclasses import replace
-from math import inf
 from os import PathLike
-from types import TracebackType
-from typing import TYPE_CHECKING, NoReturn, Self
+from typing import TYPE_CHECKING
 
 from rapid import deprecated
 from rapid.arguments import require_bool, require_callable, require_whole
 from rapid.durations import Duration, require_seconds, to_seconds
 from rapid.errors import (
-    BindError,
     EndpointError,
-    JoinError,
-    LeaveTimeout,
     SettingsError,
     StateError,
     WaitTimeout,
 )
-from rapid.log import flushed, log
-from rapid.log_thread import FLUSH_TIMEOUT
 from rapid.overlay.member import (
     ClusterId,
     Endpoint,
@@ -38,12 +27,11 @@ from rapid.overlay.member import (
     checked_metadata,
 )
 from rapid.runtime.advertise import as_advertised
-from rapid.runtime.environment import environment
-from rapid.runtime.feed import Changes, Feed
+from rapid.runtime.feed import Changes
 from rapid.runtime.lease import Lease, find_lease
-from rapid.runtime.loading import loaded
+from rapid.runtime.lifetime import Lifetime
 from rapid.runtime.options import AnyFailureDetector, Options, detector_factory
-from rapid.runtime.seeds import as_seeds, is_wildcard, lookup_timeout, static
+from rapid.runtime.seeds import as_seeds, is_wildcard, static
 from rapid.runtime.subscription import Callback, Subscription
 from rapid.settings import Settings
 from rapid.views.hashing import Key, Where
@@ -57,24 +45,14 @@ if TYPE_CHECKING:
     from rapid.protocol.node import Node
     from rapid.runtime.health_checks import HealthCheck
     from rapid.runtime.lease_client import LeaseClient
-    from rapid.runtime.member_run import MemberRun
     from rapid.runtime.seeds import SeedProvider
     from rapid.transport.tls import TLS
     from rapid.views.lock_status import LockStatus
     from rapid.views.work_status import WorkStatus
     from rapid.work.schedule_status import ScheduleStatus
 
-JOIN_REPORT_TIMEOUT = 5.0
-"""Seconds to wait for the node's report that joining has failed, in addition to its own timeout."""
-BIND_TIMEOUT = 30.0
-"""Seconds that binding the address may take, which includes resolving a name."""
-CLOSE_TIMEOUT = 5.0
-"""Seconds that a member may take to free its port."""
-_ORDINARY = (asyncio.CancelledError, KeyboardInterrupt, SystemExit)
-"""Exceptions that end a block in the ordinary way, without a failure."""
 
-
-class Cluster:
+class Cluster(Lifetime):
     """This process as a member of a cluster: start it, read its views, and leave.
 
     Use it as a block, ``async with Cluster(...) as cluster:``, or call :meth:`start` and :meth:`leave`. With
@@ -86,10 +64,10 @@ class Cluster:
 
     Args:
         listen: The address to serve on, as ``host:port``; port 0 takes any free one.
-        seeds: Processes to join through, best the same list everywhere, or an async function that gives them
-            (:mod:`rapid.discovery` has some). Names are resolved anew at every try, and each address that a
-            name has is a seed.
-        metadata: What the other members can read about this one, such as its role. :meth:`update` changes
+        seeds: Addresses to join through, ideally the same everywhere, or an async function that lists them
+            (see :mod:`rapid.discovery`). Names are resolved at each attempt, and each of their addresses is
+            a seed.
+        metadata: Attributes that all members can read, such as this member's role. :meth:`update` changes
             them.
         votes: Whether this member takes part in the agreement on views. By default all members do. Where a
             few do, such as five, any number of the others may fail at once: the quorum is a majority of the
@@ -143,9 +121,6 @@ class Cluster:
             ``votes=False`` need seeds.
     """
 
-    _run: MemberRun | None = None
-    """The running member, from :meth:`bind` on."""
-
     def __init__(
         self,
         listen: str | Endpoint,
@@ -165,9 +140,9 @@ class Cluster:
         cluster_name: str = "",
         state: str | PathLike[str] | None = None,
     ) -> None:
-        self._listen = as_endpoint(listen)
-        self._advertise = as_advertised(advertise)
-        self._options = Options(
+        own = as_endpoint(listen)
+        advertised = as_advertised(advertise)
+        options = Options(
             settings=Settings.lan() if settings is None else settings,
             metadata=checked_metadata({} if metadata is None else metadata),
             votes=votes,
@@ -182,200 +157,12 @@ class Cluster:
             cluster_name=cluster_name,
             state=state,
         )
-        if is_wildcard((known_as := self._advertise or self._listen).host):
+        if is_wildcard((known_as := advertised or own).host):
             raise EndpointError(
                 f"{known_as}: other members cannot reach this address; "
                 'pass `advertise` with one that they can reach, or with "auto"'
             )
-        self._feed = Feed()
-        self._on_start: list[Callable[[], None]] = []
-        """Functions that :meth:`start` calls once, on its event loop."""
-        self._binding = self._started = self._closed = False
-        self._pid = os.getpid()
-
-    async def __aenter__(self) -> Self:
-        await self.start()
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        """Leave and close; after an error of the application's own, only close.
-
-        A cancellation, KeyboardInterrupt and SystemExit are ordinary ends: this member leaves, within
-        ``settings.exit_timeout``, and what was raised goes on. A second cancellation closes at once.
-        Nothing is done in a child that was forked inside of the block.
-
-        A member with ``state`` is only closed, however the block ends, and stays a member: call :meth:`leave`
-        in the block where it should leave.
-        """
-        if not self._is_mine:
-            return
-        if isinstance(error, GeneratorExit):
-            # a coroutine that is being closed cannot await anything
-            self._closed = True
-            if self._run is not None:
-                self._run.retire()
-            return
-        timeout = self._options.settings.exit_timeout
-        try:
-            if self._options.state is not None and not self._feed.departs:
-                if error is None or isinstance(error, _ORDINARY):
-                    # the next process with this state may begin at once where this one was
-                    await self._end_singletons(timeout)
-                    await self._abandon()
-            elif error is None:
-                await self.leave()
-            elif isinstance(error, _ORDINARY) and not (self._run and self._run.lease.hurried):
-                async with asyncio.timeout(timeout):
-                    await self.leave()
-        except (LeaveTimeout, TimeoutError) as late:
-            # an unfinished departure does not turn the end of the block into an error
-            reason = str(late) or f"not within {timeout:.1f} s"
-            log.warning("the departure was not agreed on in time", reason=reason)
-        finally:
-            await self.close()
-
-    def __del__(self) -> None:
-        if self._run is not None and not (self._closed or self._feed.closed) and self._is_mine:
-            warnings.warn(
-                f"{self._run} goes on though its Cluster is gone, until the process ends: use "
-                "`async with`, or await leave()",
-                ResourceWarning,
-                source=self,
-                stacklevel=2,
-            )
-
-    def __repr__(self) -> str:
-        run = self._run
-        where = run.endpoint if run is not None and run.is_bound else self._listen
-        # the feed's lock may have been held by another thread when the process was forked
-        state = self._feed.status.state if self._is_mine else "of another process"
-        return f"Cluster({where}, {state})"
-
-    def __reduce__(self) -> NoReturn:
-        raise TypeError(
-            f"{self!r} cannot be pickled or copied: a member is one process; make a Cluster in each process"
-        )
-
-    async def bind(self) -> Endpoint:
-        """Listen without joining yet.
-
-        :meth:`start` does this as well. Call it before only where the port is any free one and other
-        processes need to know it, or where :meth:`start` must be quick. Until then this process answers that
-        it is in no cluster.
-
-        Returns:
-            The endpoint that the other members will know this one by.
-
-        Raises:
-            BindError: The address cannot be listened on. The member is closed then, as it is after a TLSError
-                and when this is cancelled.
-            TLSError: The certificates are not valid any more, or do not name this member.
-            StateFileError: The file of ``state`` cannot be used.
-            StateError: This was called before, or :meth:`start` was.
-        """
-        self._require_same_process()
-        if self._binding or self._closed:
-            raise StateError("a Cluster can be bound only once; create a new one")
-        self._binding = True
-        try:
-            async with asyncio.timeout(BIND_TIMEOUT):
-                async with loaded("rapid.runtime.member_run"):
-                    run = self._run = self._create_run()
-                bound = run.bind(self._listen, self._advertise)
-                if self._closed:  # by another thread, which has not seen the run yet
-                    raise StateError("the member was closed before it listened")
-                return await asyncio.wrap_future(bound)
-        except TimeoutError as error:
-            await self.close()
-            raise BindError(
-                f"cannot listen on {self._listen}: not done within {BIND_TIMEOUT} s; its name does not "
-                "resolve, or something blocks the library's thread"
-            ) from error
-        except BaseException:
-            await self.close()
-            raise
-
-    async def start(self) -> View:
-        """Join the cluster, or start a new one.
-
-        When this fails or is cancelled, the member is closed. If the others had let it in, it leaves first,
-        within ``settings.exit_timeout``, or stays a member with ``state``.
-
-        Returns:
-            The first view that this member is in, with at least ``bootstrap_expect`` members.
-
-        Raises:
-            BindError: The address cannot be listened on.
-            TLSError: The certificates are not valid any more, or do not name this member.
-            StateFileError: The file of ``state`` cannot be used.
-            JoinError: No cluster let this member in within ``settings.join_timeout`` of the first look-up of
-                the seeds, or fewer than ``bootstrap_expect`` members were in it soon after.
-            StateError: This was called before, or the process can start no thread.
-        """
-        self._require_same_process()
-        if self._started or self._closed:
-            raise StateError("a Cluster can be started only once; create a new one")
-        if self._binding and (self._run is None or not self._run.is_bound):
-            raise StateError("bind() has not returned yet")
-        self._started = True
-        pending, self._on_start = self._on_start, []
-        for begin in pending:
-            begin()
-        try:
-            if not self._binding:
-                await self.bind()
-            run, settings = self._require_bound(), self._options.settings
-            limit = lookup_timeout(settings) + settings.join_timeout + JOIN_REPORT_TIMEOUT
-            return await _await_view(run, None if limit == inf or run.resumes else limit)
-        except TimeoutError as error:
-            unfinished = self._explain_timeout()
-            await self._abandon()
-            raise JoinError(f"{unfinished}; the member is closed") from error
-        except BaseException:
-            await self._abandon()
-            raise
-
-    async def leave(self) -> None:
-        """Leave the cluster and close; returns when the others have agreed on a view without this member.
-
-        A member with ``state`` leaves only with this call, which empties its file once the others have
-        agreed. After a :class:`LeaveTimeout`, start it again and repeat the call.
-
-        The member first hands off its exclusive work, which gets its ``handoff_timeout`` in full, and ends
-        its singletons; so their functions must not call this. ``settings.leave_timeout`` limits each wait for
-        the other members. A member that was never started, could not join or is closed is only closed.
-        Idempotent.
-
-        Raises:
-            LeaveTimeout: The others have not agreed within ``settings.leave_timeout``. The member is closed
-                all the same.
-            StateError: The member has failed, or was closed meanwhile.
-        """
-        self._require_same_process()
-        run = self._run
-        if run is None or self._feed.view is None or self._closed or self._feed.closed:
-            await self._abandon()
-            return
-        self._feed.departs = True
-        timeout = self._options.settings.leave_timeout
-        agreed = False
-        try:
-            await self._hand_off(run.lease)
-            await self._end_singletons(timeout)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(timeout + 1.0):
-                    agreed = await asyncio.wrap_future(run.leave())
-            still_works = any(block.offer is not None for block in run.lease.blocks)
-        finally:
-            await self.close()
-        if not agreed:
-            raise LeaveTimeout(
-                "exclusive work has not ended in time, so this member could not leave; it is closed"
-                if still_works
-                else f"the others did not agree to remove this member within {timeout} s; it is closed"
-            )
+        super().__init__(own, advertised, options)
 
     async def update(
         self,
@@ -482,15 +269,6 @@ class Cluster:
         """
         return await asyncio.wrap_future(self._require_member(or_resuming=True).force_new_cluster())
 
-    async def close(self) -> None:
-        """Stop at once without notifying the others, which detect a failure. Idempotent."""
-        self._require_same_process()
-        self._closed = True
-        if self._run is None:
-            self._feed.close(None)
-        else:
-            await self._wait_for_end(self._run.stop(), CLOSE_TIMEOUT)
-
     @property
     def view(self) -> View:
         """The newest view; after the end, the last one.
@@ -515,12 +293,12 @@ class Cluster:
         return self._in_view(self.status)
 
     def is_leader(self, *, role: str | None = None, where: Where | None = None, name: str = "") -> bool:
-        """Whether this member is the leader of the newest view; takes what :meth:`View.leader` takes.
+        """Return whether this member leads the newest view, with the arguments of :meth:`View.leader`.
 
         False while it is not in a view, and after a start from a state file until a majority has answered.
         A member that is cut off may not know yet that there is a new leader:
-        use :func:`rapid.singleton` for what must run on the leader only, and its token where two would do
-        harm.
+        use :func:`rapid.singleton` for work that must run on the leader only, and its token where two
+        leaders would do harm.
         """
         self._require_same_process()
         with self._feed.lock:
@@ -566,7 +344,7 @@ class Cluster:
 
     @property
     def stats(self) -> Counter[str]:
-        """Counters of what was sent, received, dropped and rejected, by name. This is a copy."""
+        """A copy of the member's counters, such as messages sent, received, dropped and rejected."""
         self._require_same_process()
         counts = deprecated.Counts(self._run.counts() if self._run is not None else {})
         if failed := self._feed.callbacks_failed:
@@ -617,10 +395,10 @@ class Cluster:
         Args:
             size: The least number of members.
             timeout: Seconds to wait; None for ever.
-            predicate: What must hold of the view as well.
+            predicate: A function of a view that must return True as well.
 
         Returns:
-            The first such view from now on, which may be the present one. There may be a newer one already.
+            The first matching view, which may be the current one. A newer view may exist already.
 
         Raises:
             WaitTimeout: No such view has come in time.
@@ -683,7 +461,7 @@ class Cluster:
 
     @property
     def lease(self) -> Lease:
-        """The lease by which exclusive work knows that it may go on; see :class:`rapid.Lease`.
+        """The lease that allows exclusive work to continue; see :class:`rapid.Lease`.
 
         Raises:
             StateError: The member does not listen yet.
@@ -789,96 +567,6 @@ class Cluster:
         """Have ``alerted`` called with each new alert, on the library's thread; before :meth:`start`."""
         self._options = replace(self._options, alerted=alerted)
 
-    def _require_view(self) -> View:
-        """Return the newest view; raise StateError while there is none."""
-        self._require_same_process()
-        if self._feed.view is None:
-            raise StateError("there is no view before start() has returned")
-        return self._feed.view
-
-    def _require_bound(self) -> MemberRun:
-        """Return the running member; raise StateError before its address is bound."""
-        self._require_same_process()
-        if self._run is None or not self._run.is_bound:
-            raise StateError("the member does not listen yet; call start() or bind() first")
-        return self._run
-
-    def _require_member(self, *, or_resuming: bool = False) -> MemberRun:
-        """Return the running member; raise StateError before it has joined and after its end."""
-        run = self._require_bound()
-        if self._closed or self._feed.closed:
-            raise StateError("the member is closed")
-        if not (or_resuming and run.resumes):
-            self._require_view()
-        return run
-
-    @property
-    def _is_mine(self) -> bool:
-        """Whether this process created the member, and is not a forked child."""
-        return os.getpid() == self._pid
-
-    def _require_same_process(self) -> None:
-        """Raise StateError in a forked child of the process that created the member."""
-        if not self._is_mine:
-            raise StateError(
-                f"this Cluster was created by process {self._pid} and cannot be used after a fork; "
-                f"create one in process {os.getpid()}, after the fork"
-            )
-
-    def _create_run(self) -> MemberRun:
-        """Create the run of the member, whose module was imported before."""
-        if self._closed:
-            raise StateError("the member was closed before it listened")
-        from rapid.runtime.member_run import MemberRun
-
-        with environment().at(self._listen.host).entered():
-            return MemberRun(self._feed, self._options)
-
-    async def _abandon(self) -> None:
-        """Close; first leave the cluster, which may have accepted this member already, unless it stays one
-        (:meth:`MemberRun.retire`)."""
-        try:
-            if self._run is not None and not self._closed:
-                await self._wait_for_end(
-                    self._run.retire(), self._options.settings.exit_timeout + CLOSE_TIMEOUT
-                )
-        finally:
-            await self.close()
-
-    async def _wait_for_end(self, end: Future[None], within: float) -> None:
-        """Wait until the member has ended, or log an error when it takes too long."""
-        _, late = await asyncio.wait([asyncio.wrap_future(end)], timeout=within)
-        if late:
-            log.error(
-                "a member is closed and has not ended in time: something blocks the library's thread",
-                listen=str(self._listen),
-            )
-        if (logged := flushed()) is not None:
-            await asyncio.wait([asyncio.wrap_future(logged)], timeout=FLUSH_TIMEOUT)
-
-    async def _hand_off(self, lease: LeaseClient) -> None:
-        """Wait until all blocks of exclusive work have passed their items to other members."""
-        offers = {block: offer for block in lease.blocks if (offer := block.offer) is not None}
-        if offers:
-            longest = max(offer.handoff for offer in offers.values()) + 2 * lease.durations.longest
-            retired = [asyncio.wrap_future(block.retire()) for block in offers]
-            await asyncio.wait(retired, timeout=self.settings.leave_timeout + longest)
-
-    async def _end_singletons(self, within: float) -> None:
-        """End the singletons of this member before another member becomes the leader."""
-        try:
-            async with asyncio.timeout(within):
-                await asyncio.wrap_future(self._feed.close_priority())
-        except TimeoutError:
-            log.warning("a singleton has not ended in time; the member leaves all the same")
-
-    def _explain_timeout(self) -> str:
-        """Explain why :meth:`start` timed out, when the node has reported no reason."""
-        view = self._feed.view
-        if view is None:
-            return "joining did not finish in time"
-        return f"the view holds {view.size} of the {self._options.bootstrap_expect} processes expected"
-
 
 async def _ring_changes(changes: Changes, follower: RingFollower[Key]) -> AsyncIterator[RingChange[Key]]:
     try:
@@ -905,16 +593,3 @@ def _cluster_id(text: str) -> ClusterId:
 
 
 deprecated.install(__name__)
-
-
-async def _await_view(run: MemberRun, limit: float | None) -> View:
-    """Join, and wait for the first view. The limit begins anew while a crowd of joiners makes progress."""
-    joined, extended = asyncio.wrap_future(run.join()), 0
-    try:
-        while not (await asyncio.wait([joined], timeout=limit))[0]:
-            before, extended = extended, run.counts()["join_timeouts_extended"]
-            if extended == before:
-                raise TimeoutError
-        return joined.result()
-    finally:
-        joined.cancel()

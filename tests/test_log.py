@@ -241,10 +241,11 @@ def test_an_event_below_the_loggers_level_starts_no_thread(handled: list[logging
 
 
 def test_events_are_logged_while_another_thread_imports_structlog(handled, monkeypatch) -> None:
-    monkeypatch.setitem(sys.modules, "structlog", type(sys)("structlog"))
     log = Log()
-    assert log.is_enabled_for(logging.WARNING)
-    log.warning("an event")
+    with monkeypatch.context() as patched:
+        patched.setitem(sys.modules, "structlog", type(sys)("structlog"))
+        assert log.is_enabled_for(logging.WARNING)
+        log.warning("an event")
     assert log.flush()
     assert [record.getMessage() for record in handled] == ["an event"]
 

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from difflib import get_close_matches
 from logging import INFO
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from rapid.errors import SettingsError
 from rapid.log import log
-from rapid.runtime.agreed_values import compare_and_set, read_value
+from rapid.runtime.agreed_values import ValueSource, compare_and_set, read_value
 from rapid.runtime.clock import wall_clock_ns
 from rapid.work.schedule_peers import CLOCK_TOLERANCE, Entered, ask
 from rapid.work.schedule_record import PREFIX, VERSION, Progress, find_era
@@ -19,14 +19,21 @@ from rapid.work.schedule_status import ScheduleStatus
 from rapid.work.ticks import read_rule, to_datetime
 
 if TYPE_CHECKING:
-    from rapid.cluster import Cluster
     from rapid.overlay.agreed_values import Value
     from rapid.overlay.member import Endpoint
+    from rapid.runtime.lease_client import LeaseClient
 
 _UNREADABLE = (ValueError, TypeError, AttributeError, OverflowError)
 
 
-async def list_schedules(cluster: Cluster, seconds: float) -> tuple[ScheduleStatus, ...]:
+class Host(ValueSource, Protocol):
+    """The part of a :class:`rapid.Cluster` that these functions need."""
+
+    @property
+    def lease_client(self) -> LeaseClient: ...
+
+
+async def list_schedules(cluster: Host, seconds: float) -> tuple[ScheduleStatus, ...]:
     """Return the status of each record, with the answers that the members give in time."""
     view = cluster.view
     offered = [
@@ -45,7 +52,7 @@ async def list_schedules(cluster: Cluster, seconds: float) -> tuple[ScheduleStat
     return tuple(_describe(value, now, counts[value.name], entered.get(value.name, {})) for value in records)
 
 
-async def reset_schedule(cluster: Cluster, name: str) -> None:
+async def reset_schedule(cluster: Host, name: str) -> None:
     """Replace a record by one without a past, from which the schedule continues with its next tick."""
 
     def create(value: Value) -> bytes:
@@ -62,13 +69,13 @@ async def reset_schedule(cluster: Cluster, name: str) -> None:
     log.report(INFO, "a schedule was reset", schedule=name)
 
 
-async def delete_schedule(cluster: Cluster, name: str) -> None:
+async def delete_schedule(cluster: Host, name: str) -> None:
     """Remove a record, which frees its place."""
     await _replace(cluster, name, lambda value: None)
     log.report(INFO, "a schedule was deleted", schedule=name)
 
 
-async def _replace(cluster: Cluster, name: str, create: Callable[[Value], bytes | None]) -> None:
+async def _replace(cluster: Host, name: str, create: Callable[[Value], bytes | None]) -> None:
     if not isinstance(name, str):
         raise SettingsError("name", f"{name!r:.120} is not a str")
     if (value := read_value(cluster.view, PREFIX + name)) is None:
@@ -109,8 +116,8 @@ def _describe(value: Value, now: int, members: int, entered: dict[Endpoint, Ente
     )
 
 
-def _read_clock(cluster: Cluster) -> int:
-    with cluster._require_bound().environment.entered():
+def _read_clock(cluster: Host) -> int:
+    with cluster.lease_client.member.environment.entered():
         return wall_clock_ns() // 1000
 
 

@@ -168,7 +168,7 @@ def test_a_child_that_ends_does_not_end_the_loop_of_its_parent() -> None:
 async def test_close_does_not_wait_for_ever_for_a_thread_that_is_blocked(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("rapid.cluster.CLOSE_TIMEOUT", 0.1)
+    monkeypatch.setattr("rapid.runtime.lifetime.CLOSE_TIMEOUT", 0.1)
     blocked = threading.Event()
     cluster = Cluster(ANY, settings=LOCAL)
     await cluster.start()
@@ -185,10 +185,10 @@ async def test_close_does_not_wait_for_ever_for_a_thread_that_is_blocked(
 async def test_a_start_does_not_wait_for_ever_for_a_thread_that_is_blocked(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("rapid.cluster.CLOSE_TIMEOUT", 0.1)
+    monkeypatch.setattr("rapid.runtime.lifetime.CLOSE_TIMEOUT", 0.1)
     blocked = threading.Event()
     async with Cluster(ANY, settings=LOCAL) as blocker:
-        monkeypatch.setattr("rapid.cluster.BIND_TIMEOUT", 0.1)
+        monkeypatch.setattr("rapid.runtime.lifetime.BIND_TIMEOUT", 0.1)
         loop_of(blocker).call_soon_threadsafe(blocked.wait)
         with pytest.raises(BindError, match="blocks the library's thread"):
             await Cluster(ANY, settings=LOCAL).start()

@@ -358,7 +358,7 @@ async def test_a_block_that_fails_is_closed_without_leaving(others: list[rapid.C
 async def test_a_start_that_waits_for_more_than_come_leaves_what_it_had_entered(
     others: list[rapid.Change], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("rapid.cluster.JOIN_REPORT_TIMEOUT", 0.1)
+    monkeypatch.setattr("rapid.runtime.lifetime.JOIN_REPORT_TIMEOUT", 0.1)
     cluster = joining(
         others, settings=Settings.local(join_timeout=2.0, join_attempt_timeout=0.5), bootstrap_expect=3
     )
