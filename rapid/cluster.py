@@ -242,7 +242,7 @@ class Cluster(Lifetime):
         before = self.view.version
         await asyncio.wrap_future(run.release_seat(seat))
         view = await self.wait_for(
-            predicate=lambda view: view.version > before and not run.has_seat(seat), timeout=timeout
+            predicate=lambda view: view.version > before and seat not in self._feed.seats, timeout=timeout
         )
         if seat in view:
             raise StateError(f"{seat} has returned, and is a member again")

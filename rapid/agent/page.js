@@ -266,6 +266,11 @@ function drawHealth(failed) {
     [word, kind, advice] = ["Network degraded", "wait", "Most members that this one probes answer late, so failures are detected later."
       + " Look for packet loss or overloaded hosts."];
   }
+  if (view.state === "healthy" && health.seats?.length) {
+    if (kind === "good") [word, kind, advice] = ["Voter stopped", "wait", ""];
+    advice = `${advice} Stopped, but still counted for the quorum: ${health.seats.join(", ")}.`.trim()
+      + " Start each again, or run “rapid release-seat” if it will not return.";
+  }
   if (!answered) [word, kind, advice] = ["Connecting", "wait", ""];
   if (connected === false) {
     [word, kind, advice] = ["No connection", "bad", "The agent does not answer, and this is its last known view. Check that it"

@@ -101,6 +101,11 @@ def _list_problems(view: remote.Answer) -> list[str]:
     state = view.get("state", "healthy")
     status = ": ".join(filter(None, [state.replace("_", " ") * (state != "healthy"), view.get("reason")]))
     found = [status, *(f"{title}: {count} without a worker" for title, count in unassigned.items())]
+    found += [
+        f"{seat} has stopped, but keeps its seat and counts for the quorum; if it will not return, run"
+        f" 'rapid release-seat {seat}'"
+        for seat in view.get("seats", ())
+    ]
     return [f"warning: {problem}" for problem in found if problem]
 
 

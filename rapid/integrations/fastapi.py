@@ -106,6 +106,8 @@ class Status(Version):
     """The id of a second cluster that outranks this one."""
     network_degraded: bool = False
     """Whether most members that this one probes answer late."""
+    seats: list[str] = []
+    """The stopped voters that still count for the quorum."""
     endpoint: str
     """The address of the member, as ``host:port``."""
     size: int

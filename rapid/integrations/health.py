@@ -69,6 +69,7 @@ def problems(status: MemberStatus) -> dict[str, Any]:
         "missing_voters": [str(voter) for voter in status.missing_voters],
         "outranked_by": status.outranked_by,
         "network_degraded": status.network_degraded,
+        "seats": [str(seat) for seat in status.seats],
     }
 
 

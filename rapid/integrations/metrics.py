@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 from rapid.cluster import Cluster
 from rapid.integrations import AnyCluster
 from rapid.integrations.tally import ChangeCounts
-from rapid.views.status import MemberState
+from rapid.views.status import MemberState, MemberStatus
 
 Sample = tuple[int, tuple[str, ...]]
 """A value, and the values of the metric's attributes."""
@@ -48,6 +48,10 @@ def _of_view(name: str, unit: str, description: str, field: str) -> Metric:
     return Metric(name, "gauge", unit, description, read)
 
 
+def _of_status(name: str, unit: str, description: str, read: Callable[[MemberStatus], int]) -> Metric:
+    return Metric(name, "gauge", unit, description, lambda cluster, _: [(int(read(cluster.status)), ())])
+
+
 def _of_changes(name: str, unit: str, description: str, field: str) -> Metric:
     return Metric(name, "counter", unit, description, lambda _, counts: [(getattr(counts, field), ())])
 
@@ -71,22 +75,6 @@ def _read_identity(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
         yield 1, (view.cluster_id, options.cluster_name)
 
 
-def _read_ready(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
-    yield int(cluster.status.is_ready), ()
-
-
-def _read_outranked(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
-    yield int(cluster.status.outranked_by is not None), ()
-
-
-def _read_degraded(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
-    yield int(cluster.status.network_degraded), ()
-
-
-def _read_missing_voters(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
-    yield len(cluster.status.missing_voters), ()
-
-
 def _read_state(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
     current = cluster.status.state
     for state in MemberState:
@@ -101,7 +89,12 @@ def _read_removals(_: AnyCluster, counts: ChangeCounts) -> Iterator[Sample]:
 METRICS = (
     _of_view("rapid.cluster.size", "{member}", "Members of the newest view", "size"),
     _of_view("rapid.view.version", "1", "Version of the newest view", "version"),
-    Metric("rapid.ready", "gauge", "1", "1 when in a view with a quorum, and no work hangs", _read_ready),
+    _of_status(
+        "rapid.ready",
+        "1",
+        "1 when in a view with a quorum, and no work hangs",
+        lambda status: status.is_ready,
+    ),
     Metric(
         "rapid.state", "gauge", "1", "1 for the state that the member is in", _read_state, ("rapid.state",)
     ),
@@ -127,26 +120,29 @@ METRICS = (
         _read_identity,
         ("rapid.cluster_id", "rapid.cluster_name"),
     ),
-    Metric(
+    _of_status(
         "rapid.cluster.outranked",
-        "gauge",
         "1",
         "1 while a second cluster outranks this one, which then does no exclusive work",
-        _read_outranked,
+        lambda status: status.outranked_by is not None,
     ),
-    Metric(
+    _of_status(
         "rapid.network.degraded",
-        "gauge",
         "1",
         "1 while most members that this one probes answer late",
-        _read_degraded,
+        lambda status: status.network_degraded,
     ),
-    Metric(
+    _of_status(
         "rapid.voters.missing",
-        "gauge",
         "{member}",
         "Silent voters while the quorum is lost, up to 20",
-        _read_missing_voters,
+        lambda status: len(status.missing_voters),
+    ),
+    _of_status(
+        "rapid.voters.seated",
+        "{member}",
+        "Stopped voters that still count for the quorum",
+        lambda status: len(status.seats),
     ),
     _of_work("items", "{item}", "Items of a block in the whole cluster"),
     _of_work("owned", "{item}", "Items that the view assigns to this member"),

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Iterable, Sequence
 
 from rapid.log import log
+from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import (
     Event,
@@ -35,6 +36,7 @@ class Lifecycle:
         """This member's endpoint, which tells the members of one process apart."""
         self._view: View | None = None
         self._is_member = False
+        self._seats: list[Endpoint] = []
 
     def listening(self, local: Endpoint, node_id: object) -> None:
         """Log that the port is bound."""
@@ -94,6 +96,21 @@ class Lifecycle:
                 failed=_named(gone.endpoint for gone in change.removed if not gone.left),
                 updated=_named(member.endpoint for member in change.updated),
             )
+
+    def seats_changed(self, configuration: Configuration) -> None:
+        """Log each seat that is new or gone. Both change the quorum, and no view shows them."""
+        before, self._seats = self._seats, [seat.endpoint for seat in configuration.seats]
+        for seat in self._seats:
+            if seat not in before:
+                log.warning(
+                    "a stopped voter keeps its seat, and counts for the quorum",
+                    local=self._local,
+                    endpoint=str(seat),
+                    remedy="start it again, or release the seat if it will not return",
+                )
+        for seat in before:
+            if configuration.participant(seat) is None:  # otherwise it is still seated, or has returned
+                log.warning("a stopped voter's seat was released", local=self._local, endpoint=str(seat))
 
     def happened(self, event: Event, seed_errors: Sequence[str]) -> None:
         """Log an event without a view. ``seed_errors`` explains why seeds cannot be reached, if known."""

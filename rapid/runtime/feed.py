@@ -15,6 +15,7 @@ from typing import Self
 
 from rapid.errors import StateError
 from rapid.log import log
+from rapid.overlay.member import Endpoint
 from rapid.protocol.events import Outranked, VotersMissing
 from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import (
@@ -66,6 +67,7 @@ class Feed:
         self.outranked: Outranked = Outranked(None)
         self.missing: VotersMissing = VotersMissing((), 0)
         self.degraded: bool = False
+        self.seats: tuple[Endpoint, ...] = ()
         self.since_view: list[Change] = []
         """The changes since the newest view that still hold."""
         # weak references, so that a reader is released when the application drops it; a dict keeps them
@@ -116,6 +118,8 @@ class Feed:
                 found = replace(found, state=MemberState.QUORUM_LOST)
             if self.degraded:
                 found = replace(found, network_degraded=True)
+            if self.seats:
+                found = replace(found, seats=self.seats)
             if self.missing.voters:
                 found = replace(found, missing_voters=self.missing.voters, reason=str(self.missing))
             if (rival := self.outranked.rival) is not None:

@@ -26,6 +26,7 @@ from rapid.protocol.outputs import (
     JoinFailed,
     LeaseRenewed,
     Left,
+    Seated,
 )
 from rapid.runtime import process_exit
 from rapid.runtime.clock import wall_clock_origin
@@ -142,11 +143,6 @@ class MemberRun:
         self._left.add_done_callback(lambda _: _fail(asked, StateError("the member was closed")))
         return asked
 
-    def has_seat(self, endpoint: Endpoint) -> bool:
-        """Return whether the newest configuration has a seat at this address. Thread-safe."""
-        mine = None if self._node is None else self._node.configuration
-        return mine is not None and any(seat.endpoint == endpoint for seat in mine.seats)
-
     def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> Future[View]:
         """Update this member. The future gives the first view that has the update, or :class:`StateError`."""
         return self._request(Update(), metadata, votes)
@@ -250,6 +246,9 @@ class MemberRun:
             return
         before = self._translator.view
         change = self._translator.change(event)
+        if isinstance(event, Installed | Seated):
+            self._feed.seats = tuple(seat.endpoint for seat in event.configuration.seats)
+            self._lifecycle.seats_changed(event.configuration)
         if isinstance(event, Installed):
             self.lease.on_installed(event)
         if change is not None:

@@ -89,6 +89,9 @@ class MemberStatus:
     network_degraded: bool = False
     """Whether most members that this one probes answer late, because of packet loss or overload. The member
     stays ready, and failures are detected later."""
+    seats: tuple[Endpoint, ...] = ()
+    """Stopped voters with ``state`` that are in no view but still count for the quorum; see
+    :meth:`rapid.Cluster.release_seat`."""
 
     @property
     def is_ready(self) -> bool:

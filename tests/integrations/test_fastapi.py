@@ -71,6 +71,7 @@ def test_the_router(other: blocking.Cluster) -> None:
             "missing_voters": [],
             "outranked_by": None,
             "network_degraded": False,
+            "seats": [],
             "endpoint": client.get("/me").json(),
             "size": 2,
             "leader": str(leader.endpoint),

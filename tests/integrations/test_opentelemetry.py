@@ -31,6 +31,7 @@ GAUGES = {
     "rapid.cluster.outranked",
     "rapid.network.degraded",
     "rapid.voters.missing",
+    "rapid.voters.seated",
 }
 STABLE = {
     "rapid.view.changes",

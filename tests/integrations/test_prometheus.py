@@ -36,6 +36,7 @@ STABLE = {
     "rapid_cluster_outranked": "gauge",
     "rapid_network_degraded": "gauge",
     "rapid_voters_missing": "gauge",
+    "rapid_voters_seated": "gauge",
     **{
         f"rapid_work_{name}": "gauge"
         for name in ("items", "owned", "running", "unassigned", "failing", "hung")

@@ -7,6 +7,9 @@ import asyncio
 import pytest
 
 import rapid
+from rapid.cli import members as members_command
+from rapid.integrations import health
+from rapid.integrations.metrics import METRICS
 from rapid.testing import virtual
 
 
@@ -67,3 +70,31 @@ async def test_an_operator_releases_a_seat(network) -> None:
     with pytest.raises(rapid.StateError, match="has no seat"):
         await first.release_seat(seat)
     assert second.status.is_ready
+
+
+@pytest.mark.parametrize("end", ["release", "leave", "return"])
+@virtual(seeds=1)
+async def test_a_seat_is_shown_and_logged_until_it_ends(network, end) -> None:
+    def logged(words):
+        return {entry.fields["endpoint"] for entry in network.events if words in entry.event}
+
+    first, second, third = await network.start(3, durable=True)
+    seat = third.endpoint
+    assert first.status.seats == ()
+    await network.crash(third)
+    await network.until(lambda: first.status.seats == second.status.seats == (seat,))
+    assert logged("keeps its seat") == {str(seat)}
+    assert health.ready(first)[1]["seats"] == [str(seat)]
+    [metric] = [metric for metric in METRICS if metric.name == "rapid.voters.seated"]
+    assert list(metric.read(first, None)) == [(1, ())]
+    shown = {"cluster_id": "", "version": 1, "size": 0, "members": [], **health.problems(first.status)}
+    assert f"rapid release-seat {seat}" in members_command.as_text(shown)
+
+    if end == "release":
+        await first.release_seat(seat)
+    elif end == "leave":
+        await second.leave()
+    else:
+        await network.add(seat, durable=True)
+    await network.until(lambda: not first.status.seats)
+    assert logged("seat was released") == (set() if end == "return" else {str(seat)})
