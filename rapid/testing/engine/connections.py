@@ -1,28 +1,24 @@
-"""The part of ``grpc.aio`` that the transport uses, with the delays, windows and keepalives of HTTP/2."""
+"""Connections in virtual time, with the delays, windows and keepalives of HTTP/2."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from math import inf
-from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any
 
+from rapid.testing.streams import BROKEN, EOF, Server, Stream
 from rapid.transport.grpc_import import grpc
 from rapid.transport.grpc_options import Options
 
 if TYPE_CHECKING:
     from rapid.testing.engine.wires import Host
 
-Metadata = Sequence[tuple[str, str | bytes]]
-
 WINDOW = 65535
 """Bytes that may be unread in one direction, unless the receiver's options allow more."""
-EOF = grpc.aio.EOF
 _OPEN = object()
-_BROKEN = grpc.StatusCode.UNAVAILABLE, "socket closed"
 
 
 class Pipe:
@@ -144,35 +140,14 @@ def _wake(waiter: asyncio.Future[None] | None) -> None:
         waiter.set_result(None)
 
 
-class Server:
-    """A listening port, in place of ``grpc.aio.Server``."""
+class Connection(Stream):
+    """A stream between two hosts of a virtual network."""
 
-    def __init__(self, host: Host, port: int, service: Any, options: Options) -> None:
-        self.service = service
-        self.options = dict(options)
-        self.loop = asyncio.get_running_loop()
-        self.serving = False
-        self.handlers: dict[asyncio.Task[None], None] = {}
-        self._host = host
-        self._port = port
-
-    async def start(self) -> None:
-        self.serving = True
-
-    async def stop(self, grace: float) -> None:
-        self.serving = False
-        if self._host.servers.get(self._port) is self:
-            del self._host.servers[self._port]
-        for handler in self.handlers:
-            handler.cancel()
-        if self.handlers:
-            await asyncio.wait(self.handlers)
-
-
-class Connection:
-    """The client's end, in place of a ``grpc.aio.Channel`` and its only call."""
+    _requests: Pipe
+    _responses: Pipe
 
     def __init__(self, host: Host, peer: Host | None, port: int, options: Options) -> None:
+        super().__init__()
         self._host, self._peer, self._port = host, peer or host, port
         self._exists = peer is not None
         self._options = dict(options)
@@ -181,47 +156,19 @@ class Connection:
         self._responses = Pipe(self._peer, host, self._at_client)
         self._responses.window = self._options.get("grpc.http2.lookahead_bytes", WINDOW)
         self._server: Server | None = None
-        self._method = ""
-        self._metadata: Metadata = ()
-        self._status = _BROKEN
-        self._done = False
         self._outage: object | None = None
         """Stands for the present time without answers to pings, if there is one."""
 
-    def stream_stream(self, method: str) -> Callable[..., Connection]:
-        def call(metadata: Metadata = ()) -> Connection:
-            self._method, self._metadata = method, metadata
-            return self
-
-        return call
-
-    async def initial_metadata(self) -> Metadata:
-        """Connect, and return the server's greeting; it is empty when the stream was refused."""
+    async def _connect(self) -> str | None:
         if not self._exists:
-            self._status, self._done = (grpc.StatusCode.UNAVAILABLE, "no route to host"), True
-            return ()
+            return "no route to host"
         self._wires.connections[self] = None
         # TCP's handshake takes a round trip first
         self._requests.send(_OPEN, sum(self._wires.link(self._host, self._peer).latency))
-        greeting = await self.read()
-        return () if greeting is EOF else tuple(greeting)
-
-    async def read(self) -> Any:
-        item = await self._responses.read()
-        self._done = item is EOF
-        return item
+        return None
 
     async def write(self, frame: bytes) -> None:
         await self._requests.write(frame)
-
-    def done(self) -> bool:
-        return self._done
-
-    async def code(self) -> grpc.StatusCode:
-        return self._status[0]
-
-    async def details(self) -> str:
-        return self._status[1]
 
     async def close(self) -> None:
         self._requests.shut(drop=self._server is None)
@@ -286,48 +233,7 @@ class Connection:
             self._requests.window = server.options.get("grpc.http2.lookahead_bytes", WINDOW)
             server.loop.call_soon(self._accept, server)
 
-    # on the server's loop
-
-    def _accept(self, server: Server) -> None:
-        if not server.serving:
-            self._end(*_BROKEN)
-        elif (handler := server.service.service(SimpleNamespace(method=self._method))) is None:
-            self._end(grpc.StatusCode.UNIMPLEMENTED, "method not found")
-        else:
-            context = Context(self._metadata, self._requests, self._responses, self._end)
-            task = server.loop.create_task(handler.stream_stream(None, context))
-            server.handlers[task] = None
-            task.add_done_callback(server.handlers.pop)
-            task.add_done_callback(self._handler_ended)
-
     def _end(self, code: grpc.StatusCode, details: str) -> None:
-        if not self._responses.is_shut and self._status is _BROKEN:
+        if not self._responses.is_shut and self._status is BROKEN:
             self._status = code, details
         self._responses.shut()
-
-    def _handler_ended(self, task: asyncio.Task[None]) -> None:
-        self._responses.shut()
-        if not task.cancelled() and not isinstance(task.exception(), grpc.aio.AbortError):
-            task.result()  # an unexpected exception fails the run
-
-
-class Context:
-    """The server's end, in place of ``grpc.aio.ServicerContext``."""
-
-    def __init__(
-        self, metadata: Metadata, requests: Pipe, responses: Pipe, end: Callable[[grpc.StatusCode, str], None]
-    ) -> None:
-        self._metadata = metadata
-        self._responses = responses
-        self._end = end
-        self.read, self.write = requests.read, responses.write
-
-    def invocation_metadata(self) -> Metadata:
-        return self._metadata
-
-    async def send_initial_metadata(self, metadata: Metadata) -> None:
-        self._responses.send(metadata)
-
-    async def abort(self, code: grpc.StatusCode, details: str) -> NoReturn:
-        self._end(code, details)
-        raise grpc.aio.AbortError(details)

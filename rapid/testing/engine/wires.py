@@ -8,11 +8,12 @@ from math import inf
 from random import Random
 from typing import Any
 
-from rapid.errors import BindError, SettingsError
+from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
-from rapid.testing.engine.connections import Connection, Server
+from rapid.testing.engine.connections import Connection
 from rapid.testing.engine.process import Machine, Process
 from rapid.testing.engine.scheduler import Scheduler
+from rapid.testing.streams import Server
 from rapid.transport.grpc_options import Options
 from rapid.transport.transport import virtual_hosts
 
@@ -131,11 +132,8 @@ class Host:
         self.wires.changed()
 
     def bind(self, port: int, service: Any, options: Options) -> tuple[Server, int]:
-        port = port or next(free for free in range(49152, 65536) if free not in self.servers)
-        if port in self.servers:
-            raise BindError(f"cannot listen on {self.address}:{port}: Address already in use")
-        self.servers[port] = Server(self, port, service, options)
-        return self.servers[port], port
+        server = Server(self.servers, self.address, port, service, options)
+        return server, server.port
 
     def dial(self, endpoint: Endpoint, options: Options) -> Connection:
         return Connection(self, self.wires.hosts.get(endpoint.host), endpoint.port, options)
