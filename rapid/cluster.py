@@ -164,6 +164,66 @@ class Cluster(Lifetime):
             )
         super().__init__(own, advertised, options)
 
+    async def bind(self) -> Endpoint:
+        """Listen without joining yet.
+
+        :meth:`start` does this as well. Call it before only where the port is any free one and other
+        processes need to know it, or where :meth:`start` must be quick. Until then this process answers that
+        it is in no cluster.
+
+        Returns:
+            The endpoint that the other members will know this one by.
+
+        Raises:
+            BindError: The address cannot be listened on. The member is closed then, as it is after a TLSError
+                and when this is cancelled.
+            TLSError: The certificates are not valid any more, or do not name this member.
+            StateFileError: The file of ``state`` cannot be used.
+            StateError: This was called before, or :meth:`start` was.
+        """
+        return await super().bind()
+
+    async def start(self) -> View:
+        """Join the cluster, or start a new one.
+
+        When this fails or is cancelled, the member is closed. If the others had let it in, it leaves first,
+        within ``settings.exit_timeout``, or stays a member with ``state``.
+
+        Returns:
+            The first view that this member is in, with at least ``bootstrap_expect`` members.
+
+        Raises:
+            BindError: The address cannot be listened on.
+            TLSError: The certificates are not valid any more, or do not name this member.
+            StateFileError: The file of ``state`` cannot be used.
+            JoinError: No cluster let this member in within ``settings.join_timeout`` of the first look-up of
+                the seeds, or fewer than ``bootstrap_expect`` members were in it soon after.
+            StateError: This was called before, or the process can start no thread.
+        """
+        return await super().start()
+
+    async def leave(self) -> None:
+        """Leave the cluster and close; returns when the others have agreed on a view without this member.
+
+        A member with ``state`` leaves only with this call, which empties its file once the others have
+        agreed. After a :class:`LeaveTimeout`, start it again and repeat the call.
+
+        The member first hands off its exclusive work, which gets its ``handoff_timeout`` in full, and ends
+        its singletons; so their functions must not call this. ``settings.leave_timeout`` limits each wait for
+        the other members. A member that was never started, could not join or is closed is only closed.
+        Idempotent.
+
+        Raises:
+            LeaveTimeout: The others have not agreed within ``settings.leave_timeout``. The member is closed
+                all the same.
+            StateError: The member has failed, or was closed meanwhile.
+        """
+        await super().leave()
+
+    async def close(self) -> None:
+        """Stop at once without notifying the others, which detect a failure. Idempotent."""
+        await super().close()
+
     async def update(
         self,
         *,
@@ -511,7 +571,7 @@ class Cluster(Lifetime):
         timeout: Duration = 2.0,  # noqa: ASYNC109 - as above
     ) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
         """Ask each member in :class:`rapid.locks` what it holds and awaits; as :meth:`survey_work`."""
-        from rapid.locking.survey import survey
+        from rapid.runtime.lock_survey import survey
 
         return await survey(self._require_member().calls, self.view, require_seconds("timeout", timeout))
 

@@ -16,8 +16,8 @@ from typing import Self, cast
 from rapid.cluster import Cluster
 from rapid.durations import Duration
 from rapid.errors import SettingsError
-from rapid.locking.blocking import hold_on_thread
 from rapid.locking.held import HeldLock
+from rapid.locking.on_thread import hold_on_thread
 from rapid.locking.service import Service
 from rapid.runtime.clock import clock
 from rapid.transport.mailbox import Mailbox

@@ -20,6 +20,7 @@ from rapid.runtime.clock import clock
 from rapid.runtime.driver import uncancellable_future
 from rapid.runtime.environment import current
 from rapid.runtime.kept_items import Kept
+from rapid.runtime.lock_survey import PREFIX
 from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap
 from rapid.views.work_status import SAMPLE, WorkStatus
 from rapid.work.singleton import singleton
@@ -30,8 +31,6 @@ if TYPE_CHECKING:
     from rapid.protocol.outputs import LeaseRenewed
     from rapid.runtime.feed import Changes
 
-PREFIX = "rapid.locks:"
-"""Begins the name of a block's singleton and of its service."""
 NAME_LIMIT = 255
 ANSWER_LEASES = 5
 """Leases for which a request that waits for no holder waits for the grantor. A failover takes fewer."""

@@ -48,6 +48,7 @@ class Lifetime:
     """The part of :class:`rapid.Cluster` that takes a member from its creation to its end, exactly once.
 
     Each way out ends in :meth:`close`, also a failure or a cancellation, so that no port or thread is left.
+    ``Cluster`` states the contracts of the four public steps.
     """
 
     _run: MemberRun | None = None
@@ -129,22 +130,7 @@ class Lifetime:
         )
 
     async def bind(self) -> Endpoint:
-        """Listen without joining yet.
-
-        :meth:`start` does this as well. Call it before only where the port is any free one and other
-        processes need to know it, or where :meth:`start` must be quick. Until then this process answers that
-        it is in no cluster.
-
-        Returns:
-            The endpoint that the other members will know this one by.
-
-        Raises:
-            BindError: The address cannot be listened on. The member is closed then, as it is after a TLSError
-                and when this is cancelled.
-            TLSError: The certificates are not valid any more, or do not name this member.
-            StateFileError: The file of ``state`` cannot be used.
-            StateError: This was called before, or :meth:`start` was.
-        """
+        """Listen, and close on any failure."""
         self._require_same_process()
         if self._binding or self._closed:
             raise StateError("a Cluster can be bound only once; create a new one")
@@ -168,22 +154,7 @@ class Lifetime:
             raise
 
     async def start(self) -> View:
-        """Join the cluster, or start a new one.
-
-        When this fails or is cancelled, the member is closed. If the others had let it in, it leaves first,
-        within ``settings.exit_timeout``, or stays a member with ``state``.
-
-        Returns:
-            The first view that this member is in, with at least ``bootstrap_expect`` members.
-
-        Raises:
-            BindError: The address cannot be listened on.
-            TLSError: The certificates are not valid any more, or do not name this member.
-            StateFileError: The file of ``state`` cannot be used.
-            JoinError: No cluster let this member in within ``settings.join_timeout`` of the first look-up of
-                the seeds, or fewer than ``bootstrap_expect`` members were in it soon after.
-            StateError: This was called before, or the process can start no thread.
-        """
+        """Join, and close on any failure."""
         self._require_same_process()
         if self._started or self._closed:
             raise StateError("a Cluster can be started only once; create a new one")
@@ -208,21 +179,7 @@ class Lifetime:
             raise
 
     async def leave(self) -> None:
-        """Leave the cluster and close; returns when the others have agreed on a view without this member.
-
-        A member with ``state`` leaves only with this call, which empties its file once the others have
-        agreed. After a :class:`LeaveTimeout`, start it again and repeat the call.
-
-        The member first hands off its exclusive work, which gets its ``handoff_timeout`` in full, and ends
-        its singletons; so their functions must not call this. ``settings.leave_timeout`` limits each wait for
-        the other members. A member that was never started, could not join or is closed is only closed.
-        Idempotent.
-
-        Raises:
-            LeaveTimeout: The others have not agreed within ``settings.leave_timeout``. The member is closed
-                all the same.
-            StateError: The member has failed, or was closed meanwhile.
-        """
+        """Hand off, leave and close."""
         self._require_same_process()
         run = self._run
         if run is None or self._feed.view is None or self._closed or self._feed.closed:
@@ -248,7 +205,7 @@ class Lifetime:
             )
 
     async def close(self) -> None:
-        """Stop at once without notifying the others, which detect a failure. Idempotent."""
+        """Stop at once."""
         self._require_same_process()
         self._closed = True
         if self._run is None:

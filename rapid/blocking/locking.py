@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Self, cast
 
+from rapid.blocking.member import Cluster, unwrap
 from rapid.durations import Duration
+from rapid.locking.on_thread import hold_on_thread
+from rapid.runtime.no_loop import require_no_loop
 
 if TYPE_CHECKING:
-    from rapid.blocking import Cluster
     from rapid.locking.held import HeldLock
-    from rapid.locking.service import Service
 
 
 class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
@@ -24,15 +23,12 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
     """
 
     def __init__(self, cluster: Cluster, name: str = "") -> None:
-        from rapid.blocking import _member
         from rapid.locking.service import Service  # imported lazily for a faster start
 
-        self._service = Service(_member(cluster), name)
+        self._service = Service(unwrap(cluster), name)
 
     def __enter__(self) -> Self:
-        from rapid.blocking import _require_no_loop
-
-        _require_no_loop()
+        require_no_loop()
         started = self._service.enter()
         try:
             started.result()
@@ -54,23 +50,3 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
     def try_hold(self, name: str, *, limit: int = 1) -> AbstractContextManager[HeldLock | None]:
         """As :meth:`rapid.locks.try_hold`."""
         return hold_on_thread(self._service, name, 0, limit, optional=True)
-
-
-@contextmanager
-def hold_on_thread(
-    service: Service, name: str, timeout: Duration | None, limit: int, *, optional: bool = False
-) -> Iterator[HeldLock | None]:
-    from rapid.blocking import _require_no_loop
-
-    _require_no_loop()
-    changed = threading.Event()
-    claim = service.claim(name, timeout, limit, changed.set)
-    try:
-        service.claims.add(claim)
-        changed.wait(min(claim.patience, threading.TIMEOUT_MAX))
-        with service.claims.use(claim, optional=optional) as held:
-            yield held
-    finally:
-        if service.cluster._is_mine:
-            changed.clear()
-            changed.wait(service.claims.release(claim))

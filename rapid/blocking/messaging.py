@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable
-from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
+from typing import Any, Self, TypeVar, cast
 
+from rapid.blocking.member import Cluster, unwrap
+from rapid.blocking.work import ThreadBlock, on_thread
 from rapid.durations import Duration
 from rapid.errors import CallError
 from rapid.overlay.member import Endpoint, Member
-
-if TYPE_CHECKING:
-    from rapid.blocking import Cluster
 
 Result = TypeVar("Result")
 
@@ -32,18 +31,17 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
         missed: Callable[[], object] | None = None,
         queue_limit: int = 64 * 1024 * 1024,
     ) -> None:
-        from rapid.blocking import _Block, _member, _on_thread
         from rapid.messaging import block  # imported lazily for a faster start
 
-        member = _member(cluster)
+        member = unwrap(cluster)
         self._messages = block.messages(
             member,
             name,
-            _on_thread("handle", handle, stops=False),
-            missed=_on_thread("missed", missed, stops=False),
+            on_thread("handle", handle, stops=False),
+            missed=on_thread("missed", missed, stops=False),
             queue_limit=queue_limit,
         )
-        self._block = _Block(member, self._messages)
+        self._block = ThreadBlock(member, self._messages)
 
     def __enter__(self) -> Self:
         self._block.__enter__()

@@ -7,13 +7,15 @@ import json
 from typing import TYPE_CHECKING
 
 from rapid.errors import CallError
-from rapid.locking.service import PREFIX
 from rapid.views.lock_status import LockStatus
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
     from rapid.transport.calls import Calls
     from rapid.views.view import View
+
+PREFIX = "rapid.locks:"
+"""The beginning of the name under which a block of locks offers its grantor."""
 
 
 async def survey(calls: Calls, view: View, seconds: float) -> dict[Endpoint, tuple[LockStatus, ...] | None]:

@@ -1,0 +1,360 @@
+"""The member and its changes, for threads."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from os import PathLike
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
+
+from rapid import cluster
+from rapid.arguments import require_callable
+from rapid.durations import Duration, to_seconds
+from rapid.errors import SettingsError, StateError, WaitTimeout
+from rapid.log import log
+from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.runtime.feed import Reader
+from rapid.runtime.lease import Lease
+from rapid.runtime.no_loop import require_no_loop
+from rapid.runtime.options import AnyFailureDetector
+from rapid.settings import Settings
+from rapid.views.hashing import Key, Where
+from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
+from rapid.views.status import MemberStatus
+from rapid.views.view import Change, View
+
+if TYPE_CHECKING:
+    from rapid.runtime.health_checks import HealthCheck
+    from rapid.runtime.seeds import SeedProvider
+    from rapid.transport.tls import TLS
+    from rapid.views.lock_status import LockStatus
+    from rapid.views.work_status import WorkStatus
+    from rapid.work.schedule_status import ScheduleStatus
+
+Result = TypeVar("Result")
+
+
+class Cluster:
+    """Membership of one cluster, for one process life, used by any number of threads.
+
+    It takes the arguments of :class:`rapid.Cluster` and does what that does, but its calls block until they
+    are done; Ctrl-C interrupts them. ``health_check`` and a function that gives ``seeds`` are async
+    functions all the same: they run on the library's thread.
+
+    Calls that block raise :class:`StateError` on a thread that runs an event loop, which they would stop. All
+    calls do after a fork: make a Cluster in each worker process, and start none before.
+    """
+
+    def __init__(
+        self,
+        listen: str | Endpoint,
+        *,
+        seeds: Iterable[str | Endpoint] | SeedProvider = (),
+        metadata: Mapping[str, str] | None = None,
+        votes: bool = True,
+        settings: Settings | None = None,
+        advertise: str | Endpoint | None = None,
+        failure_detector: AnyFailureDetector | None = None,
+        health_check: HealthCheck | None = None,
+        tls: TLS | None = None,
+        rejoin: bool = True,
+        merge: bool | None = None,
+        bootstrap_expect: int = 1,
+        cluster_id: str | None = None,
+        cluster_name: str = "",
+        state: str | PathLike[str] | None = None,
+    ) -> None:
+        self._cluster = cluster.Cluster(
+            listen,
+            seeds=seeds,
+            metadata=metadata,
+            votes=votes,
+            settings=settings,
+            advertise=advertise,
+            failure_detector=failure_detector,
+            health_check=health_check,
+            tls=tls,
+            rejoin=rejoin,
+            merge=merge,
+            bootstrap_expect=bootstrap_expect,
+            cluster_id=cluster_id,
+            cluster_name=cluster_name,
+            state=state,
+        )
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Leave and close; after an error in the block, and with ``state``, only close. Nothing happens in a
+        forked child."""
+        if isinstance(error, GeneratorExit):  # unlike a coroutine, a thread can wait for the end
+            kind = error = trace = None
+        if self._cluster._is_mine:
+            self._run(lambda: self._cluster.__aexit__(kind, error, trace))
+
+    def __repr__(self) -> str:
+        return repr(self._cluster)
+
+    def __reduce__(self) -> NoReturn:
+        self._cluster.__reduce__()
+
+    def bind(self) -> Endpoint:
+        """As :meth:`rapid.Cluster.bind`."""
+        return self._run(self._cluster.bind)
+
+    def start(self) -> View:
+        """As :meth:`rapid.Cluster.start`."""
+        try:
+            return self._run(self._cluster.start)
+        except (KeyboardInterrupt, SystemExit) as error:
+            # it may have come just after the member had joined
+            end = type(error), error, None
+            self._run(lambda: self._cluster.__aexit__(*end))
+            raise
+
+    def leave(self) -> None:
+        """As :meth:`rapid.Cluster.leave`."""
+        self._run(self._cluster.leave)
+
+    def update(
+        self,
+        *,
+        metadata: Mapping[str, str] | None = None,
+        votes: bool | None = None,
+        timeout: Duration | None = None,
+    ) -> View:
+        """As :meth:`rapid.Cluster.update`."""
+        return self._run(lambda: self._cluster.update(metadata=metadata, votes=votes, timeout=timeout))
+
+    def release_seat(self, endpoint: str | Endpoint, *, timeout: Duration | None = None) -> View:
+        """As :meth:`rapid.Cluster.release_seat`."""
+        return self._run(lambda: self._cluster.release_seat(endpoint, timeout=timeout))
+
+    def force_new_cluster(self) -> View:
+        """As :meth:`rapid.Cluster.force_new_cluster`."""
+        return self._run(self._cluster.force_new_cluster)
+
+    def close(self) -> None:
+        """As :meth:`rapid.Cluster.close`; the iterations and the subscribers' threads end."""
+        self._run(self._cluster.close)
+
+    @property
+    def view(self) -> View:
+        """As :attr:`rapid.Cluster.view`; it never blocks."""
+        return self._cluster.view
+
+    @property
+    def status(self) -> MemberStatus:
+        """As :attr:`rapid.Cluster.status`; it never blocks."""
+        return self._cluster.status
+
+    @property
+    def me(self) -> Member | None:
+        """As :attr:`rapid.Cluster.me`; it never blocks."""
+        return self._cluster.me
+
+    def is_leader(self, *, role: str | None = None, where: Where | None = None, name: str = "") -> bool:
+        """As :meth:`rapid.Cluster.is_leader`; it never blocks."""
+        return self._cluster.is_leader(role=role, where=where, name=name)
+
+    @property
+    def endpoint(self) -> Endpoint:
+        """As :attr:`rapid.Cluster.endpoint`; it never blocks."""
+        return self._cluster.endpoint
+
+    @property
+    def settings(self) -> Settings:
+        """As :attr:`rapid.Cluster.settings`; it never blocks."""
+        return self._cluster.settings
+
+    @property
+    def node_id(self) -> NodeId:
+        """As :attr:`rapid.Cluster.node_id`; it never blocks."""
+        return self._cluster.node_id
+
+    @property
+    def stats(self) -> Counter[str]:
+        """As :attr:`rapid.Cluster.stats`; it never blocks."""
+        return self._cluster.stats
+
+    @property
+    def lease(self) -> Lease:
+        """As :attr:`rapid.Cluster.lease`; it never blocks.
+
+        On the thread on which :class:`singleton` or :class:`shards` has called a function, it is the lease of
+        that work. Pass it on to other threads that take part.
+        """
+        return self._cluster.lease
+
+    @property
+    def work(self) -> tuple[WorkStatus, ...]:
+        """As :attr:`rapid.Cluster.work`; it never blocks."""
+        return self._cluster.work
+
+    def survey_work(self, timeout: Duration = 2.0) -> dict[Endpoint, tuple[WorkStatus, ...] | None]:
+        """As :meth:`rapid.Cluster.survey_work`."""
+        return self._run(lambda: self._cluster.survey_work(timeout))
+
+    def survey_locks(self, timeout: Duration = 2.0) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
+        """As :meth:`rapid.Cluster.survey_locks`."""
+        return self._run(lambda: self._cluster.survey_locks(timeout))
+
+    def schedules(self, timeout: Duration = 2.0) -> tuple[ScheduleStatus, ...]:
+        """As :meth:`rapid.Cluster.schedules`."""
+        return self._run(lambda: self._cluster.schedules(timeout))
+
+    def reset_schedule(self, name: str) -> None:
+        """As :meth:`rapid.Cluster.reset_schedule`."""
+        self._run(lambda: self._cluster.reset_schedule(name))
+
+    def delete_schedule(self, name: str) -> None:
+        """As :meth:`rapid.Cluster.delete_schedule`."""
+        self._run(lambda: self._cluster.delete_schedule(name))
+
+    def wait_for(
+        self,
+        size: int | None = None,
+        *,
+        timeout: Duration | None = None,
+        predicate: Callable[[View], bool] | None = None,
+    ) -> View:
+        """As :meth:`rapid.Cluster.wait_for`; the predicate is called on this thread."""
+        return self._run(lambda: self._cluster.wait_for(size, timeout=timeout, predicate=predicate))
+
+    def changes(self, timeout: Duration | None = None) -> Changes:
+        """Iterate over the changes, as :meth:`rapid.Cluster.changes` does, waiting for each.
+
+        Any number of iterators at once, each for one thread.
+
+        Args:
+            timeout: Seconds to wait for a change; None for ever. When none has come, :class:`WaitTimeout` is
+                raised, and the iterator can be used further: nothing is missed.
+
+        Raises:
+            StateError: :meth:`start` has not returned.
+        """
+        timeout = to_seconds("timeout", timeout)
+        self._cluster.view  # noqa: B018 - refuses when there is none
+        return Changes(self._cluster, timeout)
+
+    def ring_changes(self, keys: Keys[Key], *, ring: MakeRing = View.ring) -> Iterator[RingChange[Key]]:
+        """As :meth:`rapid.Cluster.ring_changes`, waiting for each; the look-ups are done on this thread."""
+        changes = self.changes()
+        return _ring_changes(changes, RingFollower(self.endpoint, keys, ring))
+
+    def subscribe(self, callback: Callable[[Change], object]) -> Callable[[], None]:
+        """Call back with every change, in order, and with the newest view first; before :meth:`start`, too.
+
+        The callback runs on a thread of its own, which ends with the member. What it raises is logged and
+        counted.
+
+        Args:
+            callback: A function of a change.
+
+        Returns:
+            A function that ends the subscription. A call that is under way is not interrupted.
+
+        Raises:
+            StateError: The process can start no thread.
+        """
+        require_callable("callback", callback, "a function of a change")
+        changes = Changes(self._cluster)
+
+        def follow() -> None:
+            try:
+                for change in changes:
+                    try:
+                        callback(change)
+                    except BaseException as error:
+                        self._cluster._feed.callback_failed(callback, error)
+            except StateError as error:
+                log.error("a subscription has ended", reason=str(error))
+
+        try:
+            threading.Thread(target=follow, name="rapid subscriber", daemon=True).start()
+        except RuntimeError as error:
+            changes.close()
+            raise StateError(f"a subscriber's thread cannot be started: {error}") from error
+        return changes.close
+
+    def _run(self, call: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
+        """Await the call on an event loop that lives as long as it does; Ctrl-C cancels it."""
+        self._cluster._require_same_process()
+        require_no_loop()
+        return asyncio.run(call())
+
+
+class Changes(Reader):
+    """An iterator over changes, in order, that waits for each; for one thread at a time.
+
+    Up to 1024 changes are kept for a slow reader. When there are more, all of them are replaced by one
+    :class:`ViewGap` with the newest view, and more changes follow that. The
+    iteration ends when the member is closed, or with :meth:`close`, which any thread may call; it
+    raises :class:`StateError` when the member failed, and after a fork, and :class:`WaitTimeout` when no
+    change has come within the timeout, if there is one.
+    """
+
+    def __init__(self, of: cluster.Cluster, timeout: float | None = None) -> None:
+        of._require_same_process()
+        self._cluster = of
+        self._timeout = timeout
+        super().__init__(of._feed)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Change:
+        # the feed's lock may have been held by another thread when the process was forked
+        self._cluster._require_same_process()
+        require_no_loop()
+        until = None if self._timeout is None else time.monotonic() + self._timeout
+        while True:
+            with self._feed.lock:
+                change = self.take()
+                if change is not None:
+                    return change
+                if self.ended:
+                    raise StopIteration
+                woken = threading.Event()
+                self.call_when_woken(woken.set)
+            try:
+                left = None if until is None else min(threading.TIMEOUT_MAX, until - time.monotonic())
+                if not woken.wait(None if left is None else max(0.0, left)):
+                    raise WaitTimeout(
+                        f"timed out after {self._timeout} s waiting for a change; the iteration can go on"
+                    )
+            finally:
+                # Ctrl-C may end the wait
+                self.stop_waiting(woken.set)
+
+    def close(self) -> None:
+        """End the iteration. Any thread may call this. Idempotent."""
+        self._cluster._require_same_process()
+        super().close()
+
+
+def unwrap(of: Cluster) -> cluster.Cluster:
+    """Return the asynchronous member behind a blocking one."""
+    if not isinstance(of, Cluster):
+        raise SettingsError(
+            "cluster",
+            f"expected a rapid.blocking.Cluster, not {of!r}; for asyncio use rapid.shards or rapid.singleton",
+        )
+    return of._cluster
+
+
+def _ring_changes(changes: Changes, follower: RingFollower[Key]) -> Iterator[RingChange[Key]]:
+    try:
+        for change in changes:
+            if (moved := follower.follow(change)) is not None:
+                yield moved
+    finally:
+        changes.close()

@@ -1,0 +1,319 @@
+"""Singletons, shards and schedules whose functions run on threads."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Coroutine, Iterable
+from contextlib import AbstractAsyncContextManager
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Generic, Self
+
+from rapid import cluster
+from rapid.blocking.member import Cluster, unwrap
+from rapid.durations import Duration
+from rapid.overlay.member import Member
+from rapid.runtime.no_loop import require_no_loop
+from rapid.views.hashing import Key, RingKey, Where
+from rapid.views.ring_changes import MakeRing
+from rapid.views.token import FencingToken
+from rapid.views.view import View
+
+if TYPE_CHECKING:
+    from datetime import datetime, tzinfo
+
+    from rapid.work.on_thread import OnThread
+    from rapid.work.placed_changes import Place
+
+
+class ThreadBlock:
+    """A block whose functions run on threads, when its asynchronous counterpart says so."""
+
+    def __init__(self, of: cluster.Cluster, terms: AbstractAsyncContextManager[object]) -> None:
+        from rapid.work.loop_block import LoopBlock
+
+        self._cluster = of
+        self._block = LoopBlock(terms)
+
+    def __enter__(self) -> Self:
+        self._cluster._require_same_process()
+        require_no_loop()
+        self._block.enter()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Have all calls end, and wait until they have. Nothing happens in a forked child."""
+        failure = self._block.exit() if self._cluster._is_mine else None
+        if failure is not None and error is None:
+            raise failure
+
+    def _call(self, call: Callable[[], Coroutine[Any, Any, bytes]]) -> bytes:
+        self._cluster._require_same_process()
+        require_no_loop()
+        return self._block.call(call)
+
+
+class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blocking.singleton(...)
+    """Run a function on the leader only: ``with blocking.singleton(cluster, run):``.
+
+    This is :class:`rapid.singleton` for threads: ``run(token, stop)`` is called on a thread of its own, by
+    the same rules. A thread cannot be cancelled, so ``run`` must return soon after ``stop`` is set::
+
+        def run(token: rapid.FencingToken, stop: threading.Event) -> None:
+            while not stop.wait(60.0):
+                send_reports(token)
+
+    With ``exclusive=True``, ``stop`` is set in time before the lease ends. A function that goes on for longer
+    is logged and counted in ``stats`` as ``exclusive_overruns``. Before a step that cannot be undone, call
+    ``cluster.lease.check()``.
+
+    Args:
+        cluster: The member, which must have started when the block is entered.
+        run: The function, with the token of the view in which the call began, and a ``threading.Event``.
+        role: As for :class:`rapid.singleton`, like all that follow.
+        where: Only members for which this holds are eligible. It is called on the thread of the block.
+        name: Each name has a leader of its own.
+        stop_on_quorum_lost: Whether ``stop`` is set when the quorum is lost.
+        retry: Seconds after which ``run`` is called again when it has raised, twice as long each time up to
+            32 times that. With None it is not called again, and the block raises the error at its end.
+        grace: Seconds that ``run`` may take to return once ``stop`` is set. With ``exclusive`` it has until
+            the lease ends.
+        exclusive: Whether ``run`` begins only when it runs nowhere else.
+        handle: ``handle(payload, token) -> bytes`` answers :meth:`call`, on a thread for each call.
+        drain: A function with the arguments of ``run``, which is called before ``stop`` of ``run`` is set.
+        save: ``save() -> bytes`` returns the state for the next owner.
+        restore: ``restore(state)`` runs before ``run`` and any call.
+        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets as long again.
+        move_after: The number of failures in a row after which the work moves to another member.
+        hung_after: As for :class:`rapid.shards`. It watches the thread of the block, not the functions.
+        move_when_hung: Whether the work moves to other members then.
+        successor_timeout: Seconds for which saved state waits when no other member has entered the block.
+
+    Raises:
+        SettingsError: An argument is not valid.
+        StateError: The block is entered before the member has started, a second time, or on a thread that
+            runs an event loop.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        run: Callable[[FencingToken, threading.Event], object] | None = None,
+        *,
+        role: str | None = None,
+        where: Where | None = None,
+        name: str = "",
+        stop_on_quorum_lost: bool = True,
+        retry: Duration | None = 1.0,
+        grace: Duration = 5.0,
+        exclusive: bool = False,
+        handle: Callable[[bytes, FencingToken], bytes] | None = None,
+        drain: Callable[[FencingToken, threading.Event], object] | None = None,
+        save: Callable[[], bytes | None] | None = None,
+        restore: Callable[[bytes | None], object] | None = None,
+        handoff_timeout: Duration | None = None,
+        move_after: int | None = None,
+        hung_after: Duration = 10.0,
+        move_when_hung: bool = False,
+        successor_timeout: Duration | None = None,
+    ) -> None:
+        from rapid.work import singleton as leadership  # imported lazily for a faster start
+
+        member = unwrap(cluster)
+        self._singleton = leadership.singleton(
+            member,
+            on_thread("run", run),
+            role=role,
+            where=where,
+            name=name,
+            stop_on_quorum_lost=stop_on_quorum_lost,
+            retry=retry,
+            grace=grace,
+            exclusive=exclusive,
+            handle=on_thread("handle", handle, stops=False),
+            drain=on_thread("drain", drain),
+            save=on_thread("save", save, stops=False),
+            restore=on_thread("restore", restore, stops=False),
+            handoff_timeout=handoff_timeout,
+            move_after=move_after,
+            hung_after=hung_after,
+            move_when_hung=move_when_hung,
+            successor_timeout=successor_timeout,
+        )
+        super().__init__(member, self._singleton)
+
+    @property
+    def token(self) -> FencingToken | None:
+        """The token that ``run`` was called with; None while it does not run."""
+        return self._singleton.token
+
+    def owner(self) -> Member | None:
+        """As :meth:`rapid.singleton.owner`; it never blocks."""
+        return self._singleton.owner()
+
+    def call(self, payload: bytes, timeout: Duration | None = 10.0) -> bytes:
+        """As :meth:`rapid.singleton.call`."""
+        return self._call(lambda: self._singleton.call(payload, timeout))
+
+
+class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a function: with blocking.shards(...)
+    """Run a function for each shard that this member owns: ``with blocking.shards(cluster, names, run):``.
+
+    This is :class:`rapid.shards` for threads: for each shard, ``run(shard, token, stop)`` is called on a
+    thread of its own, by the same rules. **No two members ever run it for the same shard at the same time**,
+    as long as ``run`` returns soon after ``stop`` is set. A function that goes on when the lease has ended is
+    logged and counted in ``stats`` as ``exclusive_overruns``::
+
+        def run(shard: str, token: rapid.FencingToken, stop: threading.Event) -> None:
+            while not stop.wait(1.0):
+                take_next_order(shard, token)
+
+    Before a step that cannot be undone, call ``cluster.lease.check()``.
+
+    Args:
+        cluster: The member, which must have started when the block is entered.
+        names: The shards, their number, or the async function that places them, as for
+            :class:`rapid.shards`.
+        run: The function, with a shard, the token of the newest view, and a ``threading.Event``.
+        name: As for :class:`rapid.shards`, like all that follow.
+        ring: Makes the ring of a view. It is called on the thread of the block.
+        even: Whether the members' numbers of shards differ by at most one.
+        handle: ``handle(shard, payload, token) -> bytes`` answers :meth:`call`. Each call has a thread of its
+            own, so protect shared state with a lock.
+        drain: A function with the same arguments. It is called on another thread before ``stop`` of ``run``
+            is set, and that waits until it has returned. Its own ``stop`` is set after ``handoff_timeout``.
+        save: ``save(shard) -> bytes`` returns the state for the next owner.
+        restore: ``restore(shard, state)`` runs before ``run`` and any call.
+        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets as long again.
+        retry: Seconds after which ``run`` is called again when it has raised, twice as long each time up to
+            32 times that. With None it is not called again, all shards end, and the block raises the error at
+            its end.
+        move_after: The number of failures in a row after which the work moves to another member.
+        hung_after: As for :class:`rapid.shards`. It watches the thread of the block, not the functions.
+        move_when_hung: Whether the work moves to other members then.
+        successor_timeout: Seconds for which saved state waits when no other member has entered the block.
+
+    Raises:
+        SettingsError: An argument is not valid.
+        StateError: The block is entered before the member has started, a second time, or on a thread that
+            runs an event loop.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        names: Iterable[Key] | int | Place[Key],
+        run: Callable[[Key, FencingToken, threading.Event], object] | None = None,
+        *,
+        name: str = "",
+        ring: MakeRing = View.ring,
+        even: bool = False,
+        handle: Callable[[Key, bytes, FencingToken], bytes] | None = None,
+        drain: Callable[[Key, FencingToken, threading.Event], object] | None = None,
+        save: Callable[[Key], bytes | None] | None = None,
+        restore: Callable[[Key, bytes | None], object] | None = None,
+        handoff_timeout: Duration | None = None,
+        retry: Duration | None = 1.0,
+        move_after: int | None = None,
+        hung_after: Duration = 10.0,
+        move_when_hung: bool = False,
+        successor_timeout: Duration | None = None,
+    ) -> None:
+        from rapid.work import shards as sharding  # imported lazily for a faster start
+
+        member = unwrap(cluster)
+        self._shards = sharding.shards(
+            member,
+            names,
+            on_thread("run", run),
+            name=name,
+            ring=ring,
+            even=even,
+            handle=on_thread("handle", handle, stops=False),
+            drain=on_thread("drain", drain),
+            save=on_thread("save", save, stops=False),
+            restore=on_thread("restore", restore, stops=False),
+            handoff_timeout=handoff_timeout,
+            move_after=move_after,
+            hung_after=hung_after,
+            move_when_hung=move_when_hung,
+            successor_timeout=successor_timeout,
+            retry=retry,
+        )
+        super().__init__(member, self._shards)
+
+    @property
+    def running(self) -> tuple[Key, ...]:
+        """The shards for which ``run`` runs here."""
+        return self._shards.running
+
+    def owner(self, shard: Key) -> Member | None:
+        """As :meth:`rapid.shards.owner`; it never blocks."""
+        return self._shards.owner(shard)
+
+    def shard_of(self, key: RingKey) -> Key:
+        """As :meth:`rapid.shards.shard_of`; it never blocks."""
+        return self._shards.shard_of(key)
+
+    def call(self, shard: Key, payload: bytes, timeout: Duration | None = 10.0) -> bytes:
+        """As :meth:`rapid.shards.call`."""
+        return self._call(lambda: self._shards.call(shard, payload, timeout))
+
+
+def on_thread(name: str, function: Callable[..., object] | None, *, stops: bool = True) -> OnThread | None:
+    """Return an async function that runs this one on a thread; ``stops`` passes it the event."""
+    from rapid.work.on_thread import OnThread
+
+    return None if function is None else OnThread(name, function, "a function", stops=stops)
+
+
+class schedule(ThreadBlock):  # noqa: N801 - it reads like a function: with blocking.schedule(...)
+    """Start a job once in the cluster for each tick: ``with blocking.schedule(cluster, job, every=60):``.
+
+    This is :class:`rapid.schedule` for threads, with the same arguments. ``job(tick, token)`` is called on a
+    thread of its own. A job that takes long should accept a third argument, ``stop``: a ``threading.Event``
+    that is set when the job must return because its lease, ``timeout`` or ``handoff_timeout`` ends.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        job: Callable[[datetime, FencingToken], object]
+        | Callable[[datetime, FencingToken, threading.Event], object],
+        *,
+        every: Duration | None = None,
+        cron: str | None = None,
+        name: str | None = None,
+        timezone: str | tzinfo = "UTC",
+        max_lateness: Duration = 60.0,
+        timeout: Duration | None = None,
+        at_least_once: bool = False,
+        role: str | None = None,
+        where: Where | None = None,
+        handoff_timeout: Duration = 10.0,
+    ) -> None:
+        from rapid.work import schedule as scheduling
+        from rapid.work.on_thread import OnThread, requires_arguments
+        from rapid.work.schedule_job import choose_name
+
+        member = unwrap(cluster)
+        self._schedule = scheduling.schedule(
+            member,
+            OnThread("job", job, "a function of a tick and a token", stops=requires_arguments(job, 3)),
+            every=every,
+            cron=cron,
+            name=choose_name(name, job),
+            timezone=timezone,
+            max_lateness=max_lateness,
+            timeout=timeout,
+            at_least_once=at_least_once,
+            role=role,
+            where=where,
+            handoff_timeout=handoff_timeout,
+        )
+        super().__init__(member, self._schedule)
+
+    def owner(self) -> Member | None:
+        """Return the member that runs the job according to the newest view, or None when there is none."""
+        return self._schedule.owner()
