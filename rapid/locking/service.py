@@ -17,8 +17,8 @@ from rapid.errors import SettingsError, StateError
 from rapid.locking.claims import Claim, Claims
 from rapid.locking.grantor import Grantor, Views
 from rapid.runtime.clock import clock
-from rapid.runtime.driver import uncancellable_future
 from rapid.runtime.environment import current
+from rapid.runtime.futures import uncancellable_future
 from rapid.runtime.kept_items import Kept
 from rapid.runtime.lock_survey import PREFIX
 from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap

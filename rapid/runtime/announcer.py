@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Protocol
 from rapid.errors import MetadataError, StateError
 from rapid.overlay.member import LEVEL_0_3, LEVEL_KEY, METADATA_LIMIT, PACKED_OFFERS
 from rapid.protocol.lease.offers import EXCLUSIVE_KINDS, IDLE, OFFERS, Offer, encode_offers, pack_offers
+from rapid.runtime.futures import uncancellable_future
 
 if TYPE_CHECKING:
     from rapid.views.view import View
@@ -79,8 +80,7 @@ class Announcer:
             self._changes += 1
             if (announced := self._next) is not None:
                 return announced
-            announced = Future()
-            announced.set_running_or_notify_cancel()
+            announced = uncancellable_future()
             if self._is_closed():
                 announced.set_exception(StateError("the member was closed"))
                 return announced

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Callable, Container, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING
 
 from rapid.errors import StateError, StateFileError
 from rapid.log import log
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import ClusterId, Endpoint, Member
 from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import Header, Message
 from rapid.protocol.outputs import (
@@ -28,7 +28,9 @@ from rapid.protocol.outputs import (
 )
 from rapid.runtime.advertise import AUTO, detect_address
 from rapid.runtime.clock import clock
+from rapid.runtime.core import Core
 from rapid.runtime.environment import Environment, environment
+from rapid.runtime.futures import uncancellable_future
 from rapid.runtime.inbox import Inbox, Received
 from rapid.runtime.options import Options
 from rapid.runtime.seeds import Directory, Discovery, lookup_timeout
@@ -44,48 +46,6 @@ TIMER_RESOLUTION = 0.0002
 same deadline gives a slightly different time after each input."""
 RANDOM_PORT = "a voter has a random port: when most voters are killed, their successors cannot join"
 RANDOM_PORT_REMEDY = "give it a fixed port, votes=False, or seeds=rapid.discovery.directory(...)"
-
-
-def uncancellable_future() -> Future[Any]:
-    """Return a future that its waiters cannot cancel, so that its result can always be set."""
-    future: Future[Any] = Future()
-    future.set_running_or_notify_cancel()
-    return future
-
-
-class Core(Protocol):
-    """The interface of a node to its driver. ``now`` is in seconds of :func:`rapid.runtime.clock.clock`."""
-
-    @property
-    def node_id(self) -> NodeId: ...
-    @property
-    def joining_id(self) -> NodeId | None: ...
-    @property
-    def member(self) -> Member: ...
-    @property
-    def stats(self) -> Counter[str]: ...
-
-    def start(self, now: float) -> None: ...
-    def join(self, seeds: Sequence[Endpoint], now: float) -> None: ...
-    def restore(self, state: DurableState, now: float) -> None: ...
-    def discovered(self, seeds: Sequence[Endpoint], now: float) -> None: ...
-    def ended(self, node_ids: Container[NodeId], now: float) -> None: ...
-    def force_new_cluster(self, now: float) -> None: ...
-    def update(
-        self, now: float, *, metadata: Mapping[str, str] | None = None, votes: bool | None = None
-    ) -> None: ...
-    def use_lease(self, used: bool, now: float) -> None: ...
-    def release(self, cluster_id: ClusterId, version: int, now: float) -> None: ...
-    def leave(self, now: float) -> None: ...
-    def receive(self, message: Message, now: float, reply_to: Hashable | None = None) -> None: ...
-    def refusal(self, header: Header) -> str | None: ...
-    def send_failed(self, endpoint: Endpoint, now: float, *, refused: bool) -> None: ...
-    def health_checked(
-        self, endpoint: Endpoint, node_id: NodeId, sequence: int, passed: bool, now: float
-    ) -> None: ...
-    def wake(self, now: float) -> None: ...
-    def deadline(self) -> float | None: ...
-    def drain(self) -> list[Output]: ...
 
 
 class Driver:

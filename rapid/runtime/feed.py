@@ -17,6 +17,7 @@ from rapid.errors import StateError
 from rapid.log import log
 from rapid.overlay.member import Endpoint
 from rapid.protocol.events import Outranked, VotersMissing
+from rapid.runtime.futures import uncancellable_future
 from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import (
     Change,
@@ -153,8 +154,7 @@ class Feed:
         with self.lock:
             self.leaving = True
             if self._priority_closed is None:
-                self._priority_closed = Future()
-                self._priority_closed.set_running_or_notify_cancel()
+                self._priority_closed = uncancellable_future()
             self._settle_priority()
             self.wake()
             return self._priority_closed

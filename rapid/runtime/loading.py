@@ -10,6 +10,7 @@ from importlib import import_module
 
 from rapid.errors import StateError
 from rapid.runtime.environment import environment
+from rapid.runtime.futures import uncancellable_future
 
 
 @asynccontextmanager
@@ -19,9 +20,8 @@ async def loaded(module: str) -> AsyncIterator[None]:
     The caller's event loop continues meanwhile: importing gRPC and the modules that use it takes up to 0.25
     s. Raises what the import raises, and :class:`StateError` when that thread cannot run.
     """
-    done: Future[None] = Future()
     # the caller may stop waiting, but that does not interrupt the import
-    done.set_running_or_notify_cancel()
+    done: Future[None] = uncancellable_future()
 
     def lost(error: BaseException | None) -> None:
         if not done.done():

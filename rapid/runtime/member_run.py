@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING
 
 from rapid.detection.failure_detector import WindowedDetector
 from rapid.errors import JoinError, MetadataError, QuorumError, StateError, StateFileError
@@ -31,9 +31,11 @@ from rapid.protocol.outputs import (
 from rapid.runtime import process_exit
 from rapid.runtime.clock import wall_clock_origin
 from rapid.runtime.contained import contained
-from rapid.runtime.driver import Core, Driver, uncancellable_future
+from rapid.runtime.core import Core
+from rapid.runtime.driver import Driver
 from rapid.runtime.event_log import Lifecycle, explained
 from rapid.runtime.feed import Feed
+from rapid.runtime.futures import fail, resolve, uncancellable_future
 from rapid.runtime.lease_client import LeaseClient
 from rapid.runtime.options import Options
 from rapid.views.translator import ChangeTranslator
@@ -41,8 +43,6 @@ from rapid.views.view import View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
     from rapid.transport.calls import Calls
-
-Result = TypeVar("Result")
 
 
 @dataclass(eq=False)
@@ -124,7 +124,7 @@ class MemberRun:
             self._driver.force_new_cluster()
             if self._feed.closed:
                 # the member may have ended before the future was there
-                _fail(self._forced, StateError("the member was closed"))
+                fail(self._forced, StateError("the member was closed"))
         return self._forced
 
     def release_seat(self, endpoint: Endpoint) -> Future[None]:
@@ -135,12 +135,12 @@ class MemberRun:
             try:
                 node.release_seat(endpoint, now)
             except StateError as refusal:
-                _fail(asked, refusal)
+                fail(asked, refusal)
             else:
-                _resolve(asked, None)
+                resolve(asked, None)
 
         self.call_node(release)
-        self._left.add_done_callback(lambda _: _fail(asked, StateError("the member was closed")))
+        self._left.add_done_callback(lambda _: fail(asked, StateError("the member was closed")))
         return asked
 
     def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> Future[View]:
@@ -154,7 +154,7 @@ class MemberRun:
         self._driver.call(lambda: self._begin_update(update, metadata, votes))
         if self._feed.closed:
             # the member may have ended before the update was added
-            _fail(update.done, StateError("the member was closed"))
+            fail(update.done, StateError("the member was closed"))
         return update.done
 
     def announce(self) -> Future[View]:
@@ -267,9 +267,9 @@ class MemberRun:
 
     def _on_view(self, view: View, before: View | None) -> None:
         if before is None or before.cluster_id != view.cluster_id:
-            _resolve(self._forced, view)
+            resolve(self._forced, view)
         if is_bootstrapped(view.size, view.version, self._expected):
-            _resolve(self._joined, view)
+            resolve(self._joined, view)
 
     def _begin_update(self, update: Update, metadata: Mapping[str, str] | None, votes: bool | None) -> None:
         node, view = self._node, self._translator.view
@@ -280,7 +280,7 @@ class MemberRun:
             refusal = "the member is leaving"
         if refusal is not None:
             self._updates.remove(update)
-            _fail(update.done, StateError(refusal))
+            fail(update.done, StateError(refusal))
             return
         if update.announces:
             metadata = (node.wanted or node.member).metadata
@@ -291,14 +291,14 @@ class MemberRun:
                 metadata = checked_metadata(self.lease.with_marks(metadata) | level)
             except MetadataError as error:  # the marks do not fit
                 self._updates.remove(update)
-                _fail(update.done, error)
+                fail(update.done, error)
                 return
         self._driver.update(metadata, votes)
         update.wanted = node.wanted
         if node.wanted is None:
             # there was nothing to change, or nobody else to agree
             self._updates.remove(update)
-            _resolve(update.done, self._translator.view or view)
+            resolve(update.done, self._translator.view or view)
 
     def _correct_marks(self) -> None:
         """Announce the marks again when the node has others, as after a restart or a refused update."""
@@ -322,7 +322,7 @@ class MemberRun:
         stored = [at for at, update in enumerate(asked) if is_settled or update.is_in(me)]
         for update in asked[: stored[-1] + 1 if stored else 0]:
             self._updates.remove(update)
-            _resolve(update.done, view)
+            resolve(update.done, view)
 
     def _on_event(self, event: Event, *, was_member: bool) -> None:
         match event:
@@ -337,27 +337,27 @@ class MemberRun:
             case Evicted(rejoining=True):
                 self._feed.missing = VotersMissing((), 0)
             case Left(agreed):
-                _resolve(self._left, agreed)
+                resolve(self._left, agreed)
             case Evicted(rejoining=False):
                 self._end()
             case ForceNewClusterRejected(reason):
-                _fail(self._forced, QuorumError(reason))
+                fail(self._forced, QuorumError(reason))
 
     def _on_join_failed(self, reason: str, *, leaving: bool, was_member: bool) -> None:
         self._failed = True
-        _fail(self._joined, JoinError(explained(reason, self._driver.seed_errors())))
+        fail(self._joined, JoinError(explained(reason, self._driver.seed_errors())))
         if leaving:
             self._driver.stop(self.exit_timeout)
         elif was_member:
             self._end()
         else:
             # the member is in no cluster that it could leave
-            _resolve(self._left, True)
+            resolve(self._left, True)
 
     def _end(self) -> None:
         """Stop the driver because the node has ended; this also ends the changes."""
         # a member that was leaving has left
-        _resolve(self._left, True)
+        resolve(self._left, True)
         self._driver.stop()
 
     def _detector_failed(self) -> bool:
@@ -369,20 +369,8 @@ class MemberRun:
         self._lifecycle.ended(error)
         self._feed.close(error)
         if isinstance(error, StateFileError):
-            _fail(self._joined, error)
+            fail(self._joined, error)
         for future in (self._joined, self._left, self._forced, *(update.done for update in self._updates)):
             ending = StateError("the member was closed" if error is None else f"the member failed: {error!r}")
             ending.__cause__ = error
-            _fail(future, ending)
-
-
-def _resolve(future: Future[Result] | None, result: Result) -> None:
-    """Set the result of a future that is not done yet."""
-    if future is not None and not future.done():
-        future.set_result(result)
-
-
-def _fail(future: Future[Any] | None, error: Exception) -> None:
-    """Set the exception of a future that is not done yet."""
-    if future is not None and not future.done():
-        future.set_exception(error)
+            fail(future, ending)

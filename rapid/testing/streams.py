@@ -6,7 +6,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from types import SimpleNamespace
-from typing import Any, NoReturn, Protocol, Self
+from typing import Any, NoReturn, Protocol
 
 from rapid.errors import BindError
 from rapid.transport.grpc_import import grpc
@@ -74,8 +74,8 @@ class Stream(ABC):
         self._status = BROKEN
         self._done = False
 
-    def stream_stream(self, method: str) -> Callable[..., Self]:
-        def call(metadata: Metadata = ()) -> Self:
+    def stream_stream(self, method: str) -> Callable[..., Stream]:
+        def call(metadata: Metadata = ()) -> Stream:
             self._method, self._metadata = method, metadata
             return self
 

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import ipaddress
-import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from operator import attrgetter
@@ -21,11 +19,12 @@ from rapid.proto.pieces import Encoded, LargeMessage
 from rapid.protocol.messages import Header, JoinRequest, Message, ObserveRequest
 from rapid.settings import Settings
 from rapid.transport.capacity import Capacity, Openings, capacity
+from rapid.transport.free_port import try_bind
 from rapid.transport.grpc_import import grpc, let_children_end, require_usable, warn_at_fork
 from rapid.transport.grpc_options import Options, server_options
 from rapid.transport.outbound_stream import OutboundStream, tcp_listens
 from rapid.transport.pure_protobuf import warn_of_pure_protobuf
-from rapid.transport.resolver import Resolver, getaddrinfo, is_address, target
+from rapid.transport.resolver import Resolver, is_address, target
 from rapid.transport.streams import CALLS_METHOD, METHOD, InboundStream, Stream
 
 if TYPE_CHECKING:
@@ -59,9 +58,6 @@ EVICTED = "closed to make room for another peer"
 """The details of the status with which a quiet stream ends."""
 DISMISSED = "closed to make room for another joiner; the request stands"
 """The details of the status with which a seed ends the stream of a waiting joiner. Joiners compare them."""
-
-IN_USE = (errno.EADDRINUSE, errno.EACCES)
-"""The errors of an address that is in use. EACCES is for Windows; elsewhere it concerns privileged ports."""
 
 Received = Callable[[list[Message], Hashable], None]
 Failed = Callable[[Endpoint, bool], None]
@@ -174,7 +170,7 @@ class Transport:
             options = server_options(self.settings, self.capacity.connections)
             self._server, port = self._virtual.bind(listen.port, _Service(self), options)
             return Endpoint(listen.host, port)
-        await _try_bind(listen)
+        await try_bind(listen)
         let_children_end()
         warn_at_fork()
         warn_of_pure_protobuf()
@@ -419,45 +415,6 @@ def _is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host.lower() == "localhost"
-
-
-async def _try_bind(listen: Endpoint) -> None:
-    """Bind the address and free it again, because gRPC prints the reason of a failure only on standard error.
-
-    A name may have several addresses. At least one of them must belong to this machine, and none may be in
-    use: gRPC accepts any that it can bind, and peers would reach another process at the others.
-    """
-    try:
-        try:
-            # an address is parsed without a thread; and as bytes it also needs no Unicode tables
-            host = listen.host.encode() if listen.host.isascii() else listen.host
-            found = socket.getaddrinfo(
-                host, listen.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
-            )
-        except socket.gaierror:
-            found = await getaddrinfo(*listen)
-        problems = [problem for at in found if (problem := _bind_error(*at)) is not None]
-        in_use = [problem for problem in problems if problem.errno in IN_USE]
-        if in_use or len(problems) == len(found):
-            raise (in_use or problems)[0]
-    except (OSError, UnicodeError) as error:
-        reason = getattr(error, "strerror", None) or error
-        raise BindError(f"cannot listen on {listen}: {reason}") from error
-
-
-def _bind_error(family: int, kind: int, protocol: int, _: str, address: Any) -> OSError | None:
-    """Return the error when a socket cannot have this address for itself."""
-    # On Windows other sockets may share a port unless it is bound exclusively. Elsewhere none can share a
-    # port on which another socket listens, and with SO_REUSEADDR, which gRPC sets as well, connections that
-    # linger do not block it.
-    alone = getattr(socket, "SO_EXCLUSIVEADDRUSE", socket.SO_REUSEADDR)
-    try:
-        with socket.socket(family, kind, protocol) as trial:
-            trial.setsockopt(socket.SOL_SOCKET, alone, 1)
-            trial.bind(address)
-    except OSError as problem:
-        return problem
-    return None
 
 
 class _StreamHandler(grpc.RpcMethodHandler):  # type: ignore[misc]  # grpc is untyped

@@ -15,6 +15,7 @@ from rapid.log import log
 from rapid.protocol.lease.offers import Offer
 from rapid.protocol.lease.ownership import GOES_ON, Loss
 from rapid.runtime.clock import clock
+from rapid.runtime.futures import uncancellable_future
 from rapid.runtime.kept_items import Kept
 from rapid.views.hashing import Key
 from rapid.views.view import (
@@ -86,8 +87,7 @@ class Supervisor(Generic[Key]):
         self._retiring: asyncio.Future[float] = state.loop.create_future()
         """Resolves when the block begins to end, with the seconds to wait for the others' agreement."""
         self._leaves = False
-        self._retired: Future[None] = Future()
-        self._retired.set_running_or_notify_cancel()
+        self._retired: Future[None] = uncancellable_future()
         self._failure: BaseException | None = None
         self._body = asyncio.current_task()
         """The task that entered the block, until it exits."""

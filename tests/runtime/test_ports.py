@@ -12,7 +12,7 @@ import pytest
 
 from rapid.errors import BindError
 from rapid.overlay.member import Endpoint
-from rapid.transport import transport
+from rapid.transport import free_port, transport
 from tests.support.library_loop import on_library_loop
 from tests.transport.test_transport import Peer, peer
 
@@ -61,7 +61,7 @@ def test_a_port_that_is_taken_after_it_was_tried_is_refused(monkeypatch: pytest.
     @on_library_loop
     async def test() -> None:
         async with peer() as one:
-            monkeypatch.setattr(transport, "_try_bind", try_nothing)
+            monkeypatch.setattr(transport, "try_bind", try_nothing)
             problem = await bound(one.me)
             assert problem is not None
             assert problem.startswith(f"cannot listen on {one.me}: ")
@@ -105,7 +105,7 @@ def test_what_windows_says_of_a_port_in_use_counts(monkeypatch: pytest.MonkeyPat
         return OSError(errno.EACCES, "access denied") if address[0] == HERE else None
 
     addresses(monkeypatch, "twice.example", "127.0.0.2", HERE)
-    monkeypatch.setattr(transport, "_bind_error", hindrance)
+    monkeypatch.setattr(free_port, "_bind_error", hindrance)
 
     @on_library_loop
     async def test() -> None:
@@ -124,9 +124,9 @@ def test_a_port_is_asked_for_alone_where_systems_let_others_share_it(
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         holder.bind((HERE, 0))
         at = (socket.AF_INET, socket.SOCK_STREAM, 0, "", holder.getsockname())
-        assert transport._bind_error(*at) is None
+        assert free_port._bind_error(*at) is None
         # an option that changes nothing here, in the place of the one that Windows has
         monkeypatch.setattr(socket, "SO_EXCLUSIVEADDRUSE", socket.SO_KEEPALIVE, raising=False)
-        problem = transport._bind_error(*at)
+        problem = free_port._bind_error(*at)
         assert problem is not None
         assert problem.errno == errno.EADDRINUSE

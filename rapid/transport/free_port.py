@@ -1,0 +1,53 @@
+"""Finds out why an address cannot be bound, before gRPC tries it."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from typing import Any
+
+from rapid.errors import BindError
+from rapid.overlay.member import Endpoint
+from rapid.transport.resolver import getaddrinfo
+
+IN_USE = (errno.EADDRINUSE, errno.EACCES)
+"""The errors of an address that is in use. EACCES is for Windows; elsewhere it concerns privileged ports."""
+
+
+async def try_bind(listen: Endpoint) -> None:
+    """Bind the address and free it again, because gRPC prints the reason of a failure only on standard error.
+
+    A name may have several addresses. At least one of them must belong to this machine, and none may be in
+    use: gRPC accepts any that it can bind, and peers would reach another process at the others.
+    """
+    try:
+        try:
+            # an address is parsed without a thread; and as bytes it also needs no Unicode tables
+            host = listen.host.encode() if listen.host.isascii() else listen.host
+            found = socket.getaddrinfo(
+                host, listen.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
+            )
+        except socket.gaierror:
+            found = await getaddrinfo(*listen)
+        problems = [problem for at in found if (problem := _bind_error(*at)) is not None]
+        in_use = [problem for problem in problems if problem.errno in IN_USE]
+        if in_use or len(problems) == len(found):
+            raise (in_use or problems)[0]
+    except (OSError, UnicodeError) as error:
+        reason = getattr(error, "strerror", None) or error
+        raise BindError(f"cannot listen on {listen}: {reason}") from error
+
+
+def _bind_error(family: int, kind: int, protocol: int, _: str, address: Any) -> OSError | None:
+    """Return the error when a socket cannot have this address for itself."""
+    # On Windows other sockets may share a port unless it is bound exclusively. Elsewhere none can share a
+    # port on which another socket listens, and with SO_REUSEADDR, which gRPC sets as well, connections that
+    # linger do not block it.
+    alone = getattr(socket, "SO_EXCLUSIVEADDRUSE", socket.SO_REUSEADDR)
+    try:
+        with socket.socket(family, kind, protocol) as trial:
+            trial.setsockopt(socket.SOL_SOCKET, alone, 1)
+            trial.bind(address)
+    except OSError as problem:
+        return problem
+    return None
