@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import ast
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -38,9 +39,9 @@ ALLOWED = {
     "log": {"log_thread"},
     "parsing": {"errors", "durations", "overlay"},
     "transport": PLAIN | BELOW | {"deprecated", "proto", "log"},
-    "runtime": PLAIN | BELOW | {"parsing", "views", "proto", "transport", "log"},
+    "runtime": PLAIN | BELOW | {"parsing", "views", "proto", "transport", "log", "log_thread"},
 }
-"""Which layers a layer may import, besides itself. What is not listed may import anything."""
+"""Which layers a layer may import, besides itself. The others may import anything, but not in a circle."""
 
 LOADS_NONE_OF = ("asyncio", "grpc", "google.protobuf", "structlog")
 IMPORTS_NONE_OF = (
@@ -173,6 +174,25 @@ def upward_imports(sources: Sources) -> list[str]:
     return sorted(set(found))
 
 
+def find_circle(sources: Sources, part_of: Callable[[str], str] = str) -> list[str]:
+    """Return modules, or larger parts, that import each other: also in functions, but not only for types."""
+    needs: dict[str, set[str]] = {}
+    for module, tree in sources.trees.items():
+        for_types = {
+            line
+            for node in ast.walk(tree)
+            if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"
+            for line in range(node.lineno, node.body[-1].end_lineno + 1)
+        }
+        imported = {sources.ours(name) for name, line in sources.imports(module) if line not in for_types}
+        needs.setdefault(part_of(module), set()).update(map(part_of, filter(None, imported)))
+    try:
+        TopologicalSorter({part: others - {part} for part, others in needs.items()}).prepare()
+    except CycleError as circle:
+        return circle.args[1]
+    return []
+
+
 def loaded_by(modules: list[str], path: Path) -> list[str]:
     """What of ``LOADS_NONE_OF`` is loaded once a fresh interpreter has imported the modules."""
     program = (
@@ -214,6 +234,21 @@ def test_the_core_uses_no_ambient_randomness(sources: Sources) -> None:
 
 def test_dependencies_point_one_way(sources: Sources) -> None:
     assert upward_imports(sources) == []
+
+
+def test_no_modules_and_no_layers_import_each_other(sources: Sources) -> None:
+    assert find_circle(sources) == []
+    assert find_circle(sources, sources.layer) == []
+
+
+def test_the_check_finds_a_circle(tmp_path: Path) -> None:
+    late = "def f():\n    import rapid.work.b"
+    sources = planted(tmp_path, work__a="import rapid.agent.a", agent__a=late, work__b="")
+    assert find_circle(sources) == []
+    assert set(find_circle(sources, sources.layer)) == {"work", "agent"}
+    sources = planted(tmp_path, work__b="from rapid.work import a")
+    assert set(find_circle(sources)) == {"rapid.work.a", "rapid.work.b", "rapid.agent.a"}
+    assert find_circle(planted(tmp_path, work__b="if TYPE_CHECKING:\n    from rapid.work import a")) == []
 
 
 def test_benchmarks_and_agents_import_nothing_of_the_command_line(sources: Sources) -> None:
