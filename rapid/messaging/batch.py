@@ -24,6 +24,8 @@ LAST = 2
 """The block ends, and no message follows this batch."""
 FINAL = 4
 """The member leaves, and no block follows the one that has ended."""
+EARLY = 8
+"""A copy that is not confirmed, and so may be lost. It is taken only where it leaves no gap."""
 
 _HEADER = struct.Struct("<QQQQBI")
 

@@ -17,7 +17,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from rapid.errors import CallError, NotExecuted, ServiceAbsent, WireError
-from rapid.messaging.batch import LAST, LISTENS, Batch
+from rapid.messaging.batch import EARLY, LAST, LISTENS, Batch
 from rapid.messaging.ledger import LEDGER_SERVICE, Account
 from rapid.overlay.member import Endpoint, Member
 from rapid.runtime.environment import environment
@@ -37,6 +37,10 @@ SILENT_TICKS = 3
 """Ticks of an unanswered poll after which, and again after which, a peer's messages count as missed."""
 TIMEOUT = 6.0
 """Seconds that the answer to a small batch may take."""
+EARLY_MESSAGES, EARLY_BYTES = 64, 2048
+"""The most unconfirmed messages that go ahead as copies, and the most bytes in a copy."""
+CONFIRM_DELAY = 0.25
+"""Seconds until the batch that follows such copies."""
 FIRST_PAUSE, LONGEST_PAUSE = 0.02, 1.0
 """Seconds between the attempts to send a batch."""
 SLOWEST_LINK = 100_000
@@ -50,6 +54,8 @@ class Peer:
         self.member = member
         self.position = position
         """The number of the first message that it has not confirmed."""
+        self.copied = position
+        """The number of the first message of which it was sent no early copy."""
         self.session = 0
         """The session of its block; 0 until it has answered."""
         self.present = True
@@ -73,6 +79,9 @@ class Exchange:
     """Keeps one batch in flight to each listener, and repeats it until it is confirmed.
 
     A single batch keeps the order, which the transport does not: small calls overtake large ones.
+
+    A confirmation doubles the cost of a small message. So those go ahead as unconfirmed copies, and one later
+    batch repeats them all. The promises rest on the batches alone.
     """
 
     def __init__(
@@ -102,6 +111,7 @@ class Exchange:
         self._own_position = self._backlog.end
         self._scheduled = self._closing = self._stopped = False
         self._releasing = False
+        self._confirming: asyncio.TimerHandle | None = None
         self._waiters: list[asyncio.Future[None]] = []
 
     def publish(self, payload: bytes) -> None:
@@ -157,7 +167,11 @@ class Exchange:
         self.follow_view()
         if (peer := self.peers.get(sender)) is None:
             raise NotExecuted(f"{sender} is not in its view")
-        self._learn(peer, self._decode(request))
+        if (batch := self._decode(request)).flags & EARLY:
+            if batch.addressee == self._session:
+                self._inbox.accept(peer.member, batch)
+            return b""
+        self._learn(peer, batch)
         return self._compose(peer, max(peer.position, self._backlog.start), []).encode()
 
     async def greet(self, seconds: float) -> None:
@@ -169,6 +183,7 @@ class Exchange:
     async def flush(self, seconds: float) -> bool:
         """Wait until each listener has confirmed the messages so far, and return whether they have."""
         end = self._backlog.end
+        self._confirm()
         return await self._until(lambda: self._confirmed() >= end, seconds)
 
     async def finish(self, patience: float) -> None:
@@ -188,6 +203,7 @@ class Exchange:
     def stop(self) -> None:
         """Send nothing more. Listeners that lack messages learn so from the ledger."""
         self._stopped = True
+        self._confirm()  # only cancels its timer
         self.wake()
         end = self._backlog.end
         for peer in self.peers.values():
@@ -204,10 +220,33 @@ class Exchange:
             return
         self.follow_view()
         for peer in self.peers.values():
+            self._send_early(peer)
             self._start(peer)
         while self._listens and self._own_position < self._backlog.end:
             self._take_own(*self._backlog.read(self._own_position))
         self.wake()
+
+    def _send_early(self, peer: Peer) -> None:
+        start, end = max(peer.position, peer.copied), self._backlog.end
+        is_listener = peer.session and peer.present and peer.listens
+        if self._closing or not is_listener or not start < end <= peer.position + EARLY_MESSAGES:
+            return
+        first, payloads = self._backlog.read(start)
+        if first == start and sum(map(len, payloads)) <= EARLY_BYTES:
+            peer.copied = first + len(payloads)
+            copy = Batch(self._account.origin, self._session, peer.session, first, EARLY, payloads)
+            self._client.member.calls.notify(peer.member.endpoint, self._service, copy.encode())
+            self._confirming = self._confirming or self._loop.call_later(CONFIRM_DELAY, self._confirm)
+
+    def _confirm(self) -> None:
+        """Send the batches that early copies have put off."""
+        if self._confirming is not None:
+            self._confirming.cancel()
+            self._confirming = None
+        for peer in self.peers.values():
+            if peer.present and peer.position < self._backlog.end and peer.listens:
+                peer.due = True
+                self._start(peer)
 
     def _take_own(self, first: int, payloads: list[bytes]) -> None:
         self._own_position = first + len(payloads)
@@ -222,7 +261,8 @@ class Exchange:
             return peer.due and self._listens
         if peer.finished:
             return False
-        return peer.due or self._closing or (peer.listens and peer.position < self._backlog.end)
+        is_behind = peer.listens and max(peer.position, peer.copied) < self._backlog.end
+        return peer.due or self._closing or is_behind
 
     async def _send(self, peer: Peer) -> None:
         pause = FIRST_PAUSE

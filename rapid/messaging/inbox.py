@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Container, Coroutine
 from typing import Any
 
 from rapid.messaging.backlog import OVERHEAD
-from rapid.messaging.batch import FINAL, Batch
+from rapid.messaging.batch import EARLY, FINAL, Batch
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import Member
 
@@ -70,6 +70,8 @@ class Inbox:
     def accept(self, sender: Member, batch: Batch) -> None:
         """Queue the messages of a batch that are new."""
         stream = self._streams.get(batch.origin)
+        if batch.flags & EARLY and (stream is None or batch.first > stream.expected):
+            return
         if stream is None:
             stream = self._streams[batch.origin] = Stream(sender, batch.first if self.entering else 0)
         stream.sender = sender

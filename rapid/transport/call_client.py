@@ -199,6 +199,11 @@ class RemoteLink(Link):
             self.transport.spawn(self._channel.close())
             self._channel = None
 
+    def notify(self, notice: Message) -> None:
+        """Send a message that gets no reply."""
+        self.last_used = self._loop.time()
+        self._outbox.put(notice)
+
     def _was_sent(self, call: Call) -> bool:
         return call is not self._outbox.partial and super()._was_sent(call)
 

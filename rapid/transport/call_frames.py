@@ -11,7 +11,7 @@ The patience of a request is the number of seconds that it may wait for its hand
 A payload that does not fit in its record continues in ``PIECE`` records. Each direction has at most one such
 payload under way, and small messages overtake it. Another format needs another method name.
 
-An end that has ``EXTENDED`` in its metadata reads frames of ``CALL_FRAME`` bytes, and the kind ``ABSENT``.
+An end that has ``EXTENDED`` in its metadata reads frames of ``CALL_FRAME``, ``ABSENT`` and ``NOTICE``.
 Release 0.2.0 lacks it, and reads frames of ``message_limit`` bytes.
 """
 
@@ -57,6 +57,8 @@ CLOSE = 7
 """The receiver's last record. Requests that it has not answered were not executed, and never will be."""
 ABSENT = 8
 """As ``REFUSED``, because the receiver does not offer the service."""
+NOTICE = 9
+"""A request that gets no reply, not even a refusal."""
 
 _HEADER = struct.Struct("<BQfHII")
 

@@ -17,6 +17,7 @@ from rapid.transport.call_frames import (
     EXTENDED,
     FAILED,
     NODE_ID,
+    NOTICE,
     OVERLOADED,
     REFUSED,
     REQUEST,
@@ -25,7 +26,7 @@ from rapid.transport.call_frames import (
     Message,
     Outbox,
 )
-from rapid.transport.call_service import Service, encode_reason
+from rapid.transport.call_service import Reply, Service, encode_reason
 from rapid.transport.grpc_import import grpc
 from rapid.transport.mailbox import Mailbox
 from rapid.transport.streams import ENDED, SERVER_METADATA, verify_client
@@ -203,25 +204,30 @@ class CallerStream:
     def _receive(self, frame: bytes) -> None:
         self.last_received = self._loop.time()
         self._from_member = self._server.is_member(self._sender, self._node_id)
-        for _, call_id, payload in self._inbox.unpack(frame):
+        for kind, call_id, payload in self._inbox.unpack(frame):
             service, size, patience = self._arriving.pop(call_id)
-            self._running.add(call_id)
-            reply = partial(self._server.library.post, self._reply, call_id, service, size)
+            reply: Reply
+            if kind == NOTICE:
+                reply = partial(_discard, service, size)
+            else:
+                self._running.add(call_id)
+                reply = partial(self._server.library.post, self._reply, call_id, service, size)
             service.dispatch(self._sender, payload, patience, reply)
 
     def _admit(self, kind: int, call_id: int, name: bytes, size: int, patience: float) -> bool:
-        if kind != REQUEST or call_id in self._running or call_id in self._arriving:
+        if kind not in (REQUEST, NOTICE) or call_id in self._running or call_id in self._arriving:
             raise WireError("call")
-        if not self._from_member:
+        if self._from_member:
+            admitted = self._server.admit(name, size)
+        else:
             self._server.transport.stats["rejected:call_of_non_member"] += 1
-            self._outbox.put(Message(REFUSED, call_id, encode_reason(f"{self._sender} is not in its view")))
-            return False
-        admitted = self._server.admit(name, size)
-        if not isinstance(admitted, Service):
+            admitted = REFUSED, encode_reason(f"{self._sender} is not in its view")
+        if isinstance(admitted, Service):
+            self._arriving[call_id] = admitted, size, patience
+            return True
+        if kind == REQUEST:
             self._outbox.put(Message(self._translate(admitted[0]), call_id, admitted[1]))
-            return False
-        self._arriving[call_id] = admitted, size, patience
-        return True
+        return False
 
     def _reply(self, call_id: int, service: Service, request_size: int, kind: int, payload: bytes) -> None:
         self._running.discard(call_id)
@@ -237,6 +243,10 @@ class CallerStream:
     def _translate(self, kind: int) -> int:
         """Return the kind of reply that this caller understands."""
         return REFUSED if kind == ABSENT and not self._is_extended else kind
+
+
+def _discard(service: Service, request_size: int, kind: int, payload: bytes) -> None:
+    service.release(request_size, len(payload))
 
 
 def _release(message: Message) -> None:

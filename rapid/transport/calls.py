@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, StateError
 from rapid.overlay.member import Endpoint, Member
 from rapid.transport.call_client import RECONNECT_PAUSE, Call, Link, LocalLink, RemoteLink
-from rapid.transport.call_frames import NAME_LIMIT, PAYLOAD_LIMIT
+from rapid.transport.call_frames import NAME_LIMIT, NOTICE, PAYLOAD_LIMIT, Message
 from rapid.transport.call_server import CallServer
 from rapid.transport.call_service import Handler, Service
 from rapid.transport.mailbox import Mailbox
@@ -133,6 +133,14 @@ class Calls:
             raise type(outcome)(*outcome.args)
         return outcome
 
+    def notify(self, to: Endpoint, service: str, payload: bytes) -> None:
+        """Send a request to another member, of 0.3.0 or later, and learn nothing of its fate.
+
+        It costs half of a call. The caller must bound the number of its notices, by a call now and then.
+        """
+        notice = Message(NOTICE, next(self._ids), payload, _encode_name(service), inf)
+        self._library.post(self._send_notice, to, notice)
+
     def _post(self, call: Call) -> bool:
         """Pass a call on to its link. Return False when the library's loop is closed."""
         if call.to != self._transport.me:
@@ -195,16 +203,27 @@ class Calls:
             call.settle(call.error(NotExecuted, "this member is closed"))
             return
         self._server.count("calls_sent")
-        link, node_id = self._links.get(call.to), self._node_id()
+        if (link := self._find_link(call.to)) is not None:
+            link.submit(call)
+        else:
+            reason = f"calls are in flight to {len(self._links)} members, which is the limit"
+            call.settle(call.error(Overloaded, reason))
+
+    def _send_notice(self, to: Endpoint, notice: Message) -> None:
+        if not self._transport.closed and (link := self._find_link(to)) is not None:
+            self._server.count("calls_sent")
+            link.notify(notice)
+
+    def _find_link(self, to: Endpoint) -> RemoteLink | None:
+        """Return a link that has not ended, or None when there is no room for a new one."""
+        link, node_id = self._links.get(to), self._node_id()
         if link is not None and link.node_id != node_id:
             link.end("this member has rejoined with a new identity")
         if link is None and not self._make_room():
-            reason = f"calls are in flight to {len(self._links)} members, which is the limit"
-            call.settle(call.error(Overloaded, reason))
-            return
+            return None
         if link is None or link.ended:
-            link = self._links[call.to] = self._create_link(call.to, node_id, link)
-        link.submit(call)
+            link = self._links[to] = self._create_link(to, node_id, link)
+        return link
 
     def _create_link(self, to: Endpoint, node_id: bytes, previous: Link | None) -> RemoteLink:
         if self._sweep is None:

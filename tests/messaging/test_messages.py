@@ -8,6 +8,7 @@ import pytest
 import rapid
 from rapid.messaging.batch import Batch
 from rapid.testing import virtual
+from rapid.transport.calls import Calls
 from tests.messaging.listeners import MISSED, Listener, listening, numbers
 
 
@@ -22,6 +23,19 @@ async def test_each_listener_gets_all_that_is_published_once_its_block_is_entere
         assert [one.events for one in all_three] == [numbers(5000)] * 3
         assert {member.endpoint for member in all_three[0].peers.members} == {m.endpoint for m in members[:3]}
     assert members[0].view.version == version
+
+
+@virtual
+async def test_a_lost_early_copy_delays_its_messages_and_loses_none(network, monkeypatch):
+    async with listening(await network.start(2)) as (a, b):
+        for payload in numbers(3):
+            with monkeypatch.context() as patch:
+                if payload == b"1":
+                    patch.setattr(Calls, "notify", lambda *_: None)
+                a.peers.publish(payload)
+                await asyncio.sleep(0.02)
+        assert b.events == [b"0"]
+        await network.until(lambda: b.events == numbers(3), timeout=0.5)
 
 
 @virtual

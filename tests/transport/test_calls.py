@@ -407,6 +407,19 @@ async def test_frames_are_as_large_as_the_peer_reads_them(
         await a.calls.request(b.me, "absent", b"", 30)
 
 
+async def test_a_notice_runs_its_handler_and_gets_no_reply(group: Group) -> None:
+    a, b = await group.add(), await group.add()
+    await a.call(b, b"first")
+    replies: list[Any] = []
+    outbox = next(iter(b.calls._server.streams))._outbox
+    put = outbox.put
+    outbox.put = lambda message: (replies.append(message), put(message))  # type: ignore[method-assign]
+    for service in ("absent", "echo"):
+        a.calls.notify(b.me, service, b"notice")
+    await a.call(b, b"last")
+    assert (b.handled, len(replies), b.held) == ([b"first", b"notice", b"last"], 1, (0, 0))
+
+
 async def test_a_handlers_own_words_do_not_make_its_service_absent(group: Group) -> None:
     a, b = await group.add(), await group.add()
 
