@@ -26,7 +26,7 @@ from rapid.transport.call_frames import (
     Message,
     Outbox,
 )
-from rapid.transport.call_service import Reply, Service, encode_reason
+from rapid.transport.call_service import Service, encode_reason
 from rapid.transport.grpc_import import grpc
 from rapid.transport.mailbox import Mailbox
 from rapid.transport.streams import ENDED, SERVER_METADATA, verify_client
@@ -206,12 +206,11 @@ class CallerStream:
         self._from_member = self._server.is_member(self._sender, self._node_id)
         for kind, call_id, payload in self._inbox.unpack(frame):
             service, size, patience = self._arriving.pop(call_id)
-            reply: Reply
             if kind == NOTICE:
                 reply = partial(_discard, service, size)
             else:
                 self._running.add(call_id)
-                reply = partial(self._server.library.post, self._reply, call_id, service, size)
+                reply = partial(self._post_reply, call_id, service, size)
             service.dispatch(self._sender, payload, patience, reply)
 
     def _admit(self, kind: int, call_id: int, name: bytes, size: int, patience: float) -> bool:
@@ -228,6 +227,11 @@ class CallerStream:
         if kind == REQUEST:
             self._outbox.put(Message(self._translate(admitted[0]), call_id, admitted[1]))
         return False
+
+    def _post_reply(
+        self, call_id: int, service: Service, request_size: int, kind: int, payload: bytes
+    ) -> None:
+        self._server.library.post(self._reply, call_id, service, request_size, kind, payload)
 
     def _reply(self, call_id: int, service: Service, request_size: int, kind: int, payload: bytes) -> None:
         self._running.discard(call_id)

@@ -25,11 +25,11 @@ SERVER_KEEPALIVE = 60.0
 """Seconds without data after which a connection from a peer is pinged. A living peer pings earlier."""
 SERVER_PING_TIMEOUT = 10.0
 """Seconds that the answer to that ping may take."""
-CALL_WINDOW = 2 * 1024 * 1024
-"""Bytes that a peer may send on a stream before this member has read them. At 30 ms that is 66 MB/s."""
 CALL_FRAME = 1024 * 1024 + 4096
 """The most bytes in a frame of calls: 1 MiB, and room for headers. Each frame costs a dozen wake-ups of
 threads, and reading a larger one would delay the protocol."""
+CALL_WINDOW = 2 * CALL_FRAME
+"""Bytes that a peer may send on a stream before this member has read them. At 30 ms that is 66 MB/s."""
 
 
 def server_options(settings: Settings, connections: int) -> Options:

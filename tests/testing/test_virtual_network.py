@@ -210,7 +210,7 @@ async def test_a_one_way_cut_lets_the_other_direction_through(network) -> None:
         ({"latency": "50ms"}, 1, 0.0999, 0.101),
         ({"bandwidth": 1e6}, 3_000_000, 3.0, 3.1),
         # a window of 2 MiB for each round trip
-        ({"latency": 0.05}, 8 << 20, 0.4, 0.6),
+        ({"latency": 0.05}, 8 << 20, 0.3999, 0.6),
     ],
 )
 @virtual
