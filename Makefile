@@ -76,7 +76,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 .PHONY: help kubernetes-servers prometheus-servers
 .PHONY: quick test lint format types docs reference proto demo install clean
 .PHONY: verify coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres linearizability tooz
-.PHONY: bench-smoke paper service-discovery datastore exclusive torchrun
+.PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
 .PHONY: package check-package other-python compat
 
 # prints the headings (##@) and the line (##) above each target
@@ -254,6 +254,12 @@ datastore: $(VENV)/.installed-bench
 ## who does exclusive work while faults occur, as root; OPTIONS=... for it
 exclusive: $(VENV)/.installed-bench
 	$(BIN)/python -m benchmarks.exclusive.faults $(OPTIONS)
+
+## locks beside kazoo's on three ZooKeeper servers; installs Debian's as root; OPTIONS=--help
+bench-locks: $(VENV)/.installed-bench
+	PYTHON=$(BIN)/python benchmarks/peers/zookeeper/build
+	$(UV) pip install --quiet --python $(BIN)/python --require-hashes -r benchmarks/peers/zookeeper/requirements.txt
+	$(BIN)/python -m benchmarks.locks $(OPTIONS)
 
 ## real training through faults, beside c10d; BACKENDS=rapid, OPTIONS=--help; needs root on Linux, and micromamba or conda
 torchrun: $(PYTORCH)/.installed

@@ -1,30 +1,37 @@
 """Locks beside kazoo's, each with three servers and one client on this machine: python -m benchmarks.locks.
 
 The client is a process with threads for both. Rapid's client is never the grantor, so each request crosses
-a socket. ZooKeeper needs ``pip install kazoo`` and Debian's package ``zookeeper``.
+a socket. ``make bench-locks`` installs kazoo and Debian's ZooKeeper first.
 """
 
 from __future__ import annotations
 
 import argparse
+import asyncio
+import functools
 import itertools
+import logging
 import multiprocessing
 import socket
-import statistics
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from multiprocessing.process import BaseProcess
 from multiprocessing.synchronize import Event
 from pathlib import Path
 
+import rapid
+from benchmarks.output import Result, record, summarize_times
 from rapid import blocking
 
 JAR = Path("/usr/share/java/zookeeper.jar")
 NAMES = 1000
 WITHIN = 120.0
+TASKS = 200
+"""The tasks that take different names while the memory is watched."""
 PROCESSES = multiprocessing.get_context("spawn")
 
 Hold = Callable[[str], AbstractContextManager[object]]
@@ -36,14 +43,18 @@ def find_ports(count: int) -> list[int]:
         return [one.getsockname()[1] for one in sockets]
 
 
-def start(stack: ExitStack, function: Callable[..., None], *arguments: object) -> multiprocessing.Process:
-    """Run a function in a process until the stack ends, and wait until it sets its last argument."""
-    process = PROCESSES.Process(target=function, args=(*arguments, ready := PROCESSES.Event()))
-    process.start()
-    stack.callback(process.kill)
-    if not ready.wait(WITHIN):
+def start(stack: ExitStack, function: Callable[..., None], *calls: tuple[object, ...]) -> list[BaseProcess]:
+    """Run each call in a process until the stack ends, and wait until all have set their last argument."""
+    events = [PROCESSES.Event() for _ in calls]
+    processes: list[BaseProcess] = []
+    for arguments, ready in zip(calls, events, strict=True):
+        (process := PROCESSES.Process(target=function, args=(*arguments, ready))).start()
+        stack.callback(process.join)
+        stack.callback(process.kill)
+        processes.append(process)
+    if not all(ready.wait(WITHIN) for ready in events):
         raise SystemExit(f"{function.__name__} was not ready within {WITHIN:g} s")
-    return process  # type: ignore[return-value]  # the context's class has the same interface
+    return processes
 
 
 def serve_rapid(listen: str, seeds: list[str], ready: Event) -> None:
@@ -56,7 +67,7 @@ def start_servers(stack: ExitStack, system: str, ports: list[int]) -> list[int]:
     """Start three servers, and return their process ids."""
     if system == "rapid":
         seeds = [f"127.0.0.1:{port}" for port in ports]
-        return [start(stack, serve_rapid, listen, seeds).pid or 0 for listen in seeds]
+        return [one.pid or 0 for one in start(stack, serve_rapid, *((listen, seeds) for listen in seeds))]
     inner, pids = find_ports(6), []
     lines = ["tickTime=2000", "initLimit=10", "syncLimit=5", "admin.enableServer=false"]
     lines += [f"server.{at + 1}=127.0.0.1:{inner[at]}:{inner[at + 3]}" for at in range(3)]
@@ -67,7 +78,9 @@ def start_servers(stack: ExitStack, system: str, ports: list[int]) -> list[int]:
         (data / "zoo.cfg").write_text("\n".join([*lines, *own]))
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         command = ["java", "-Xmx512m", "-cp", str(JAR), main, str(data / "zoo.cfg")]
-        stack.callback((server := stack.enter_context(subprocess.Popen(command))).kill)
+        stack.callback(
+            (server := stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL))).kill
+        )
         pids.append(server.pid)
     return pids
 
@@ -78,10 +91,12 @@ def connect(system: str, ports: list[int]) -> Iterator[Hold]:
     if system == "zookeeper":
         from kazoo.client import KazooClient
 
+        logging.getLogger("kazoo").setLevel(logging.ERROR)  # it warns until the servers have elected
         client = KazooClient(hosts=",".join(seeds), timeout=4.0)  # the shortest session with this tickTime
         client.start(timeout=WITHIN)
         try:
-            yield lambda name: client.Lock(f"/locks/{name}")
+            # a lock that is used again saves the round trips that check its path
+            yield functools.cache(lambda name: client.Lock(f"/locks/{name}"))
         finally:
             client.stop()
         return
@@ -107,46 +122,67 @@ def time_one(hold: Hold, name: str) -> float:
     return time.perf_counter() - began
 
 
-def take_each(hold: Hold, names: Iterator[int], threads: int, seconds: float = float("inf")) -> float:
-    """Take the locks with several threads until the names or the time end; return the grants per second."""
-    began = time.perf_counter()
+def measure_rate(hold: Hold, threads: int, seconds: float) -> float:
+    """Take the locks of all names in turn, each at least once; return the grants per second."""
+    began, numbers = time.perf_counter(), itertools.count()
 
-    def work(_: int) -> int:
-        in_time = itertools.takewhile(lambda _: time.perf_counter() < began + seconds, names)
-        return sum(time_one(hold, str(name)) > 0 for name in in_time)
+    def work(_: int) -> None:
+        while (number := next(numbers)) < NAMES or time.perf_counter() < began + seconds:
+            time_one(hold, str(number % NAMES))
 
     with ThreadPoolExecutor(threads) as pool:
-        return sum(pool.map(work, range(threads))) / (time.perf_counter() - began)
+        list(pool.map(work, range(threads)))
+    return (next(numbers) - threads) / (time.perf_counter() - began)
 
 
-def read_memory(pids: list[int]) -> str:
-    pages = [int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in ("self", *pids)]
-    return " ".join(f"{count / 256:.1f}" for count in pages)
+def read_mib(pid: int | str) -> float:
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) / 256
 
 
-def measure(system: str, options: argparse.Namespace) -> None:
+async def measure_memory(ports: list[int], pids: list[int], count: int) -> list[Result]:
+    """Take each of many names once, and read the resident memory after each fifth of them."""
+
+    async def take_each(names: Iterator[int]) -> None:
+        for name in names:
+            with suppress(rapid.LeaseLost):  # on a busy machine; the member counts it
+                async with locks.hold(f"user:{name}", timeout=WITHIN):
+                    pass
+
+    results, seeds = [], [f"127.0.0.1:{port}" for port in ports]
+    async with (
+        rapid.Cluster("127.0.0.1:0", seeds=seeds, votes=False) as cluster,
+        rapid.locks(cluster) as locks,
+    ):
+        for first, end in itertools.pairwise(count * part // 5 for part in range(6)):
+            began, names = time.perf_counter(), iter(range(first, end))
+            await asyncio.gather(*(take_each(names) for _ in range(TASKS)))
+            values = {
+                "per_second": (end - first) / (time.perf_counter() - began),
+                "lost": cluster.stats["locks_lost"],
+                "client_mib": read_mib("self"),
+                "servers_mib": sum(map(read_mib, pids)),
+            }
+            results.append(Result("lock-memory", "rapid", 3, values, f"after {end} names"))
+    return results
+
+
+def measure(system: str, options: argparse.Namespace) -> Iterator[Result]:
     with ExitStack() as stack:
         pids = start_servers(stack, system, ports := find_ports(3))
-        hold = stack.enter_context(connect(system, ports))
-        time_one(hold, "one")
-        take_each(hold, itertools.cycle(range(NAMES)), options.threads, options.seconds)  # warms up
-        deadline, times = time.perf_counter() + options.seconds, []
-        while time.perf_counter() < deadline:
-            times.append(time_one(hold, "one"))
-        print(
-            f"{system}: acquire and release, median of {len(times)}: {statistics.median(times) * 1e3:.2f} ms"
-        )
-        rate = take_each(hold, itertools.cycle(range(NAMES)), options.threads, options.seconds)
-        print(f"{system}: {rate:.0f} grants a second on {NAMES} names, with {options.threads} threads")
-        start(stack, hold_until_killed, system, ports).kill()
-        print(f"{system}: the next holder began {time_one(hold, 'killed'):.1f} s after a kill", flush=True)
-        step = options.names // 5
-        for part in range(1, 6) if system == "rapid" and step else ():
-            take_each(hold, iter(range(part * step, (part + 1) * step)), options.threads)
-            print(
-                f"{system}: MiB of client and servers after {part * step} names: {read_memory(pids)}",
-                flush=True,
-            )
+        with connect(system, ports) as hold:
+            time_one(hold, "one")
+            measure_rate(hold, options.threads, 2 * options.seconds)  # makes the paths, and warms Java up
+            deadline, times = time.perf_counter() + options.seconds, []
+            while time.perf_counter() < deadline:
+                times.append(time_one(hold, "one"))
+            values = summarize_times(times) | {
+                "per_second": measure_rate(hold, options.threads, options.seconds)
+            }
+            start(stack, hold_until_killed, (system, ports))[0].kill()
+            values["failover_seconds"] = time_one(hold, "killed")
+        yield Result("locks", system, 3, values)
+        if system == "rapid" and options.names:
+            yield from asyncio.run(measure_memory(ports, pids, options.names))
 
 
 def main() -> None:
@@ -154,14 +190,13 @@ def main() -> None:
     parser.add_argument(
         "--systems", nargs="+", choices=("rapid", "zookeeper"), default=["rapid", "zookeeper"]
     )
-    parser.add_argument("--seconds", type=float, default=10.0, help="for each measurement of speed")
+    parser.add_argument("--seconds", type=float, default=5.0, help="for each measurement of speed")
     parser.add_argument("--threads", type=int, default=32)
     parser.add_argument("--names", type=int, default=1_000_000, help="different names, for Rapid's memory")
     options = parser.parse_args()
     if "zookeeper" in options.systems and not JAR.exists():
-        parser.error(f"there is no {JAR}: apt-get install zookeeper, or pass --systems rapid")
-    for system in options.systems:
-        measure(system, options)
+        parser.error(f"there is no {JAR}: run make bench-locks, or pass --systems rapid")
+    record(result for system in options.systems for result in measure(system, options))
 
 
 if __name__ == "__main__":
