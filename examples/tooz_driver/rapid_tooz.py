@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, ExitStack, suppress
+from multiprocessing.util import Finalize
 from typing import Any
 
 import tooz
@@ -65,7 +66,10 @@ class Process:
             for group in self.list_groups():
                 self.groups.setdefault(group, {})
             self._blocks = stack.pop_all()
+        # Leave in order, or a new grantor would outwait this process's lease. A child of multiprocessing ends
+        # its members before atexit's functions run.
         atexit.register(self._close)
+        Finalize(None, self._close, exitpriority=0)
 
     def _close(self) -> None:
         for hold in list(self.holds):  # the block of locks would wait for them
@@ -301,4 +305,5 @@ class Driver(coordination.CoordinationDriverCachedRunWatchers):
 
 if __name__ == "__main__":
     Process(sys.argv[1], sys.argv[2:], votes=True)
+    print("ready", flush=True)
     threading.Event().wait()

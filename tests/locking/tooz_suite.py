@@ -3,33 +3,31 @@
 from __future__ import annotations
 
 import os
-import socket
 import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack
 from xml.etree import ElementTree
 
+from tests.support.ports import free_endpoints
+
 SUITES = ("tooz.tests.test_coordination::TestAPI", "tooz.tests.test_partitioner::TestPartitioner")
 LEAST = 77
 """The other tests skip themselves: they need heartbeats, breaking a lock, or another driver."""
 
 
-def find_addresses(count):
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
-
-
 def main():
-    seeds = find_addresses(3)
+    seeds = free_endpoints(3)
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory())
+        voters = []
         for listen in seeds:
-            voter = stack.enter_context(
-                subprocess.Popen([sys.executable, "-m", "rapid_tooz", listen, *seeds])
-            )
-            stack.callback(voter.kill)
+            command = [sys.executable, "-m", "rapid_tooz", listen, *seeds]
+            voters.append(stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True)))
+            stack.callback(voters[-1].kill)
+        # on a busy machine the first test would otherwise give up joining before they listen
+        if not all(voter.stdout.readline() for voter in voters):
+            return "a voter has not started"
         options = [
             "--quiet",
             "-rs",
