@@ -602,9 +602,10 @@ function workItem(statuses) {
   const sum = field => statuses.reduce((total, status) => total + status[field], 0);
   const most = field => Math.max(...statuses.map(status => status[field]));
   const owners = statuses.filter(status => status.running).map(status => status.endpoint);
+  const some = endpoints => endpoints.slice(0, 5).flatMap((endpoint, at) => [at ? " " : " on ", link(endpoint)]);
   const where = statuses[0].kind === "singleton" ? (owners.length ? ["runs on ", ...owners.map(link)] : ["does not run"])
-    : statuses[0].kind === "locks" ? [`${sum("running")} held, ${sum("owned") - sum("running")} waiting`,
-      ...owners.slice(0, 5).flatMap(owner => [" ", link(owner)])]
+    : statuses[0].kind === "locks" ? [`${sum("running")} held`, ...some(owners), `, ${sum("owned") - sum("running")} waiting`,
+      ...some(statuses.filter(status => status.owned > status.running).map(status => status.endpoint))]
     : [`${sum("running")} of ${plural(most("items"), "shard")} run on ${plural(owners.length, "member")}`];
   const problems = [most("unassigned") && `${most("unassigned")} without a worker`, sum("failing") && `${sum("failing")} failing`,
     sum("hung") && `hung on ${plural(sum("hung"), "member")}`].filter(Boolean);

@@ -346,7 +346,8 @@ def unwrap(of: Cluster) -> cluster.Cluster:
     if not isinstance(of, Cluster):
         raise SettingsError(
             "cluster",
-            f"expected a rapid.blocking.Cluster, not {of!r}; for asyncio use rapid.shards or rapid.singleton",
+            f"expected a rapid.blocking.Cluster, not {of!r}; for asyncio use rapid.shards or "
+            "rapid.singleton, or rapid.locks, whose hold_blocking() serves threads",
         )
     return of._cluster
 

@@ -138,12 +138,12 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         claims = self._service.claims
         try:
             claims.add(claim)
-            await changed.until(lambda: claim.verdict, clock() + claim.patience)
+            await changed.until(lambda: claim.verdict, clock() + claim.timeout)
             with claims.use(claim, optional=optional) as held, guard.cancelling(held):
                 yield held
         finally:
-            patience = claims.release(claim)
-            await changed.until(lambda: claim.is_confirmed, clock() + patience)
+            seconds = claims.release(claim)
+            await changed.until(lambda: claim.is_confirmed, clock() + seconds)
 
 
 class _Guard(WorkLease):

@@ -34,7 +34,7 @@ PARK = 2.0
 """Seconds after which a poll is answered without news."""
 CONFIRMATION_TIMEOUT = 0.5
 """The most seconds that a release waits until other members can take the lock."""
-CLOSE_PATIENCE = 5.0
+WARN_AFTER = 5.0
 """Seconds between the warnings of a block that cannot end."""
 
 
@@ -56,7 +56,7 @@ class Claim:
     limit: int
     waits: bool
     """Whether it waits for other holders."""
-    patience: float
+    timeout: float
     """The seconds that it waits for its verdict."""
     notify: Callable[[], object]
     number: int = 0
@@ -114,7 +114,7 @@ class Claims:
         """Surround the body of a claim whose wait is over, or raise its refusal."""
         if claim.verdict is None:
             cause = "it is held, or no grantor is ready" if claim.waits else "no grantor is ready"
-            raise WaitTimeout(f"no grant of the lock {claim.name!r} within {claim.patience:g} s: {cause}")
+            raise WaitTimeout(f"no grant of the lock {claim.name!r} within {claim.timeout:g} s: {cause}")
         if not isinstance(held := claim.verdict, HeldLock):
             if not (optional and isinstance(held, WaitTimeout)):
                 raise held
@@ -161,7 +161,7 @@ class Claims:
     async def close(self) -> None:
         """Wait for the holders, because a member without the block counts as holding nothing."""
         while not await self.changed.until(
-            lambda: self._client.closed or not self.list_held(), self._clock() + CLOSE_PATIENCE
+            lambda: self._client.closed or not self.list_held(), self._clock() + WARN_AFTER
         ):
             names = [claim.name for claim in self.list_held()[:5]]
             log.warning("a block of locks waits for its holders", items=names)

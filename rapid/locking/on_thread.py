@@ -24,7 +24,7 @@ def hold_on_thread(
     claim = service.claim(name, timeout, limit, changed.set)
     try:
         service.claims.add(claim)
-        changed.wait(min(claim.patience, threading.TIMEOUT_MAX))
+        changed.wait(min(claim.timeout, threading.TIMEOUT_MAX))
         with service.claims.use(claim, optional=optional) as held:
             yield held
     finally:

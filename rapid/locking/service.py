@@ -69,8 +69,8 @@ class Service:
         self.cluster._require_same_process()
         if not self._started.done():
             raise StateError("the block of locks is not entered yet")
-        patience = seconds if seconds > 0 else ANSWER_LEASES * self.cluster.settings.lease
-        return Claim(_check_name(name, NAME_LIMIT), limit, seconds > 0, patience, notify)
+        longest = seconds if seconds > 0 else ANSWER_LEASES * self.cluster.settings.lease
+        return Claim(_check_name(name, NAME_LIMIT), limit, seconds > 0, longest, notify)
 
     def retire(self) -> Future[None]:
         """Begin to end. The future is done when all holders have stopped."""

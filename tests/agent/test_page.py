@@ -444,6 +444,18 @@ async def test_the_page_loads_calmly_and_addresses_are_readable() -> None:
         await playwright.expect(page.locator("#key option")).to_have_text(["nothing", "role"])
 
 
+async def test_the_page_shows_who_holds_locks_and_who_waits() -> None:
+    stub = Stub()
+    stub.change(map(member, range(3)))
+    stub.work = {
+        at(1): (block("users", "<b>ann</b>", kind="locks"),),
+        at(2): (block("users", kind="locks", owned=2),),
+    }
+    async with shown(stub) as page:
+        await playwright.expect(tile(page, at(1)).locator(".runs")).to_have_text(["users: <b>ann</b>"])
+        await text(page, "#blocks li", f"users 1 held on {at(1)}, 2 waiting on {at(2)}")
+
+
 async def test_the_page_shows_which_member_owns_which_work() -> None:
     stub = Stub()
     stub.change(map(member, range(4)))

@@ -335,10 +335,10 @@ def forget_only_peers(real):
 
 def hide_withdrawals(real):
     def release(self, claim):
-        was_held, patience = claim.held, real(self, claim)
+        was_held, seconds = claim.held, real(self, claim)
         if not was_held:
             self._news.pop(claim.number, None)
-        return patience
+        return seconds
 
     return release
 
