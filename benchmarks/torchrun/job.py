@@ -14,6 +14,13 @@ from typing import NamedTuple
 from rapid.bench.network import Network
 
 SCRIPT = Path(__file__).parents[2] / "examples" / "train.py"
+ENVIRONMENT = {
+    "GLOO_SOCKET_IFNAME": "eth0",
+    "OMP_NUM_THREADS": "1",
+    "LOGLEVEL": "INFO",
+    # only c10d reads it; without it, PyTorch 2.13 never tells a late node where rank 0's store is
+    "TORCH_DISABLE_SHARE_RDZV_TCP_STORE": "1",
+}
 
 
 class JobError(Exception):
@@ -58,7 +65,7 @@ class Job:
         with (self._folder / f"{node}.log").open("w") as log:
             self._agents[node] = subprocess.Popen(
                 host.command(*command, str(self._folder / "checkpoint.pt"), str(self._steps)),
-                env={**os.environ, "GLOO_SOCKET_IFNAME": "eth0", "OMP_NUM_THREADS": "1", "LOGLEVEL": "INFO"},
+                env=os.environ | ENVIRONMENT,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

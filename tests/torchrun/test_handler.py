@@ -6,6 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from rapid import blocking
 from tests.support.waiting import wait_until
 
 api = pytest.importorskip("torch.distributed.elastic.rendezvous")
@@ -21,12 +22,12 @@ def create():
     handlers = []
 
     def create(least, most, **conf):
-        endpoints = ",".join(f"localhost:{port}" for port in ports)
         conf = {"last_call_timeout": "1", "join_timeout": "60", "close_timeout": "5", **conf}
-        parameters = api.RendezvousParameters("rapid", endpoints, "job", least, most, **conf)
+        parameters = api.RendezvousParameters("rapid", create.endpoints, "job", least, most, **conf)
         handlers.append(api.rendezvous_handler_registry.create_handler(parameters))
         return handlers[-1]
 
+    create.endpoints = ",".join(f"localhost:{port}" for port in ports)
     yield create
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda handler: handler.shutdown(), handlers))
@@ -57,6 +58,17 @@ def test_a_group_shares_a_store_and_an_arrival_waits_until_the_exit_barrier(crea
     wait_until(first.is_closed)
     with pytest.raises(api.RendezvousClosedError):
         first.next_rendezvous()
+
+
+def test_nodes_without_a_vote_leave_the_endpoints_to_permanent_voters(create):
+    with ExitStack() as stack, ThreadPoolExecutor(3) as pool:
+        nodes = [create(2, 2, votes="false"), create(2, 2, votes="false", listen="127.0.0.1:0")]
+        seeds = create.endpoints.split(",")
+        voters = [blocking.Cluster(seed, seeds=seeds, cluster_name="job") for seed in seeds]
+        list(pool.map(stack.enter_context, voters))
+        assert {info.rank for info in gather(nodes)} == {0, 1}
+        assert (voters[0].view.size, len(voters[0].view.voters)) == (5, 3)
+        assert all(pool.map(lambda node: node.shutdown(), nodes))
 
 
 def test_a_lone_node_is_warned_and_times_out(create, caplog):
