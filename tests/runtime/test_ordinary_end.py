@@ -367,12 +367,13 @@ async def test_a_start_that_waits_for_more_than_come_leaves_what_it_had_entered(
     await until(lambda: gone(others) == [True])
 
 
-SLOW = Settings.local(
-    probe_interval=5.0, probe_retry=4.0, join_idle_window=0.5, batch_idle_window=0.5, batch_max_delay=1.0
-)
+SLOW_PROBES = {"probe_interval": 5.0, "probe_retry": 4.0, "probe_timeout": 4.0}
+SLOW = Settings.local(join_idle_window=0.5, batch_idle_window=0.5, batch_max_delay=1.0, **SLOW_PROBES)
 """It lets nobody in sooner than half a second after it was asked, and finds out nothing by itself."""
-HASTY = Settings.local(join_timeout=0.2, join_attempt_timeout=1.0, exit_timeout=20.0)
-"""It gives up at once, and leaves for up to three seconds: enough for a busy machine."""
+HASTY = Settings.local(
+    join_timeout=0.2, join_attempt_timeout=3.0, leave_timeout=20.0, exit_timeout=20.0, **SLOW_PROBES
+)
+"""It gives up at once. Its wait to leave covers both admission and removal, which take ``SLOW`` over 3 s."""
 
 
 @asynccontextmanager
