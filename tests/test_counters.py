@@ -8,14 +8,11 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from itertools import product
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from rapid.counters import COUNTERS
 from rapid.proto import values
-from rapid.protocol.node import Node
-from rapid.simulation.random_worlds.by_seed import run_seed
 
 PACKAGE = Path(__file__).parent.parent / "rapid"
 COUNTED = {"stats", "_stats", "counts", "_counts"}
@@ -136,20 +133,6 @@ def test_names_and_sentences_are_fit_for_metrics() -> None:
         assert re.fullmatch(r"[a-z][a-z0-9_]*(:[a-z][a-z0-9_]*)?", name), name
         assert name.partition(":")[0] in COUNTERS, name
         assert re.fullmatch(r"[A-Z][^\n|]*[^ .]\.", sentence), name
-
-
-@pytest.mark.parametrize("seed", [*range(41, 76, 3), pytest.param(76, marks=pytest.mark.verify), 79])
-def test_random_worlds_count_only_what_is_registered(seed: int) -> None:
-    nodes = []
-
-    def make_node(*args: Any, **named: Any) -> Node:
-        nodes.append(Node(*args, **named))
-        return nodes[-1]
-
-    run_seed(seed, make_node=make_node)
-    counted = {name for node in nodes for name in node.stats}
-    assert counted
-    assert counted <= COUNTERS.keys()
 
 
 def test_the_scan_finds_what_it_is_to_find(tmp_path: Path) -> None:

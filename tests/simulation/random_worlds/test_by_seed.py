@@ -32,6 +32,8 @@ from tests.simulation import world_mutants as mutants
 from tests.simulation.mutants import Mutant
 from tests.support.processes import run_python
 
+from .promises import assert_promises
+
 KINDS = [
     OneFaulty,
     OldFaults,
@@ -93,6 +95,10 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (Voting, 50),
     (Voting, 51),
     (Voting, 96),
+    (Reseeding, 53),
+    (DurableVoters, 56),
+    (WritingPowerLoss, 68),
+    (Intruder, 79),
 ]
 PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
     (mutants.single_observer_removes, OneFaulty, "stability: .* although it is healthy", 0),
@@ -134,7 +140,7 @@ def test_every_kind_has_seeds_and_most_seeds_are_of_the_kind_that_suffers_everyt
 
 @pytest.mark.parametrize(("kind", "seed"), HOLD, ids=[f"{kind.__name__}-{seed}" for kind, seed in HOLD])
 def test_a_world_keeps_every_promise(kind: type[RandomWorld], seed: int) -> None:
-    assert kind(seed).run().problem is None
+    assert_promises(kind(seed))
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=[kind.__name__ for kind in KINDS])

@@ -11,6 +11,8 @@ from rapid.cli import simulate
 from rapid.simulation.random_worlds.by_seed import ALL_FAULTS, never_occurred, run_seed
 from rapid.simulation.random_worlds.random_faults import PATHS, RandomFaults
 
+from .promises import assert_promises
+
 
 def parsed(*arguments: str) -> argparse.Namespace:
     parser = argparse.ArgumentParser()
@@ -22,12 +24,12 @@ def parsed(*arguments: str) -> argparse.Namespace:
     "seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.verify) for seed in range(12, 40))]
 )
 def test_a_seed_keeps_every_promise(seed: int) -> None:
-    assert RandomFaults(seed).run().problem is None
+    assert_promises(RandomFaults(seed))
 
 
 @pytest.mark.parametrize("seed", [9, 41, 58, 116, 130, 157, 177, 187, 222, 280, 384, 840, 980, 6206, 53234])
 def test_seeds_that_broke_a_promise(seed: int) -> None:
-    assert RandomFaults(seed).run().problem is None
+    assert_promises(RandomFaults(seed))
 
 
 def test_a_seed_runs_the_same_again() -> None:
