@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
+import threading
 from collections import defaultdict
 from collections.abc import Iterator
 
 import pytest
 from hypothesis import Phase, settings
 
-from rapid.log import log
+from rapid.log import LOGGER, log
 from tests.support.combinations import few
+from tests.support.waiting import wait_until
 from tests.transport.names import Names
 
 pytest_plugins = ["rapid.testing.fixtures"]
+
+_SIGNALS = [number for number in signal.Signals if number.name in ("SIGINT", "SIGTERM", "SIGHUP")]
 
 # how long an example takes says more of the machine than of the code
 settings.register_profile("rapid", deadline=None, max_examples=50)
@@ -54,6 +59,36 @@ def _structlog_as_it_was() -> Iterator[None]:
     yield
     if "structlog" in sys.modules:
         sys.modules["structlog"].reset_defaults()
+
+
+@pytest.fixture(autouse=True)
+def _process_as_it_was() -> Iterator[None]:
+    """Undo what a command that runs inside a test sets for its whole process."""
+    handlers = {number: signal.getsignal(number) for number in _SIGNALS}
+    variables = dict(os.environ)
+    logger = LOGGER.level, LOGGER.propagate, list(LOGGER.handlers)
+    yield
+    for number, handler in handlers.items():
+        signal.signal(number, handler)
+    for name in os.environ.keys() - variables:
+        del os.environ[name]
+    os.environ.update(variables.items() - os.environ.items())
+    level, LOGGER.propagate, LOGGER.handlers[:] = logger
+    LOGGER.setLevel(level)
+
+
+@pytest.fixture
+def threads_end() -> Iterator[None]:
+    """Require that the library's threads end after the test. Those of earlier tests are not its fault."""
+    earlier = set(threading.enumerate())
+
+    def left() -> list[str]:
+        return [
+            thread.name for thread in {*threading.enumerate()} - earlier if thread.name.startswith("rapid")
+        ]
+
+    yield
+    wait_until(lambda: not left(), left, within=10)
 
 
 # What a shell starts in the background ignores the one, what nohup starts the other; tests and their

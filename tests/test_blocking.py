@@ -11,7 +11,7 @@ import signal
 import threading
 import traceback
 import types
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -26,11 +26,7 @@ from tests.support.waiting import wait_until
 
 ANY = "127.0.0.1:0"
 
-
-@pytest.fixture(autouse=True)
-def nothing_is_left_behind() -> Iterator[None]:
-    yield
-    wait_until(lambda: not any(thread.name.startswith("rapid") for thread in threading.enumerate()))
+pytestmark = pytest.mark.usefixtures("threads_end")
 
 
 def member(*seeds: blocking.Cluster, **settings: float) -> blocking.Cluster:

@@ -119,7 +119,7 @@ def test_arguments_that_make_no_sense(
     ],
 )
 def test_bad_values_are_named_in_one_line(
-    arguments: list[str], error: str, capsys: pytest.CaptureFixture[str], own_signals: None
+    arguments: list[str], error: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["agent", *arguments]) == 2
     said = capsys.readouterr().err
@@ -152,9 +152,7 @@ def test_the_options_of_tls(arguments: list[str], fields: dict[str, object]) -> 
     assert given(parser.parse_args(arguments)) == fields
 
 
-def test_the_log_for_people_has_one_printable_line_for_each_event(
-    capsys: pytest.CaptureFixture[str], own_signals: None
-) -> None:
+def test_the_log_for_people_has_one_printable_line_for_each_event(capsys: pytest.CaptureFixture[str]) -> None:
     with printed_log():
         log.warning("told\x1b[2J", reason="a\nb\u202e", other=["c\x9b"])
         try:

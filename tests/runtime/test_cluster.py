@@ -6,7 +6,7 @@ import asyncio
 import os
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 
 import pytest
 
@@ -19,19 +19,11 @@ from rapid.proto.frames import FrameWriter
 from rapid.protocol.messages import GossipBatch, Message, Probe, Snapshot
 from rapid.runtime.member_run import MemberRun
 from tests.support.internals import run_of
-from tests.support.waiting import until, wait_until
+from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
 
-
-@pytest.fixture(autouse=True)
-def nothing_is_left_behind() -> Iterator[None]:
-    yield
-    wait_until(
-        lambda: all(thread.name != "rapid" for thread in threading.enumerate()),
-        "the runtime's thread lives on",
-        within=10,
-    )
+pytestmark = pytest.mark.usefixtures("threads_end")
 
 
 async def test_one_founds_and_reads_its_view() -> None:

@@ -15,7 +15,7 @@ from rapid import Cluster, Settings, blocking
 from rapid.runtime import process_exit
 from rapid.runtime.member_run import MemberRun
 from tests.support.internals import feed_of, run_of
-from tests.support.waiting import until
+from tests.support.waiting import until, wait_until
 
 ANY = "127.0.0.1:0"
 LOCAL = Settings.local()
@@ -82,16 +82,14 @@ async def test_waits_that_time_out_leave_nothing_at_the_member() -> None:
 
 def test_blocking_waits_that_time_out_leave_nothing_at_the_member() -> None:
     with blocking.Cluster(ANY, settings=LOCAL) as cluster:
-        threads = threading.active_count()
+        threads = set(threading.enumerate())
         for _ in range(30):
             with pytest.raises(rapid.WaitTimeout):
                 cluster.wait_for(2, timeout=0)
         ends = [cluster.subscribe(lambda change: None) for _ in range(10)]
         for end in ends:
             end()
-        deadline = threading.Event()
-        while threading.active_count() > threads:
-            deadline.wait(0.01)
+        wait_until(lambda: threads.issuperset(threading.enumerate()))
         gc.collect()
         assert not feed_of(cluster).awaited
         assert not list(feed_of(cluster)._readers)
