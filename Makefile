@@ -143,7 +143,7 @@ clean:
 verify: $(VENV)/.installed-dev
 	began=$$(date +%s) && \
 	$(BIN)/python -m pytest -m verify --timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
-	$(BIN)/python -m pytest $(IN_PARALLEL) -m 'hypothesis and not verify' --hypothesis-profile verify \
+	$(BIN)/python -m pytest $(IN_PARALLEL) --with-long -m 'hypothesis and not verify' --hypothesis-profile verify \
 		--timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
 	left=$$(( $(BUDGET) - $$(date +%s) + began )) && \
 	$(BIN)/rapid simulate --seeds $(SEEDS) --jobs 2 --time-limit $$(( left > 60 ? left : 60 ))
@@ -153,7 +153,7 @@ verify: $(VENV)/.installed-dev
 coverage: $(VENV)/.installed-dev
 	rm -rf build/coverage
 	mkdir -p build/coverage
-	$(BIN)/coverage run -m pytest $(IN_PARALLEL) --timeout 600 $(PYTEST_FLAGS) $(CORE_TESTS)
+	$(BIN)/coverage run -m pytest $(IN_PARALLEL) --with-long --timeout 600 $(PYTEST_FLAGS) $(CORE_TESTS)
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage json --quiet -o build/coverage/report.json
 	$(BIN)/python -m tests.branches build/coverage/report.json

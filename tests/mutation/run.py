@@ -31,7 +31,7 @@ MUTMUT = str(Path(sys.executable).with_name("mutmut"))
 KILLED = ("killed", "timeout")
 """The outcomes that count as found. A mutant that never ends is found, too."""
 PYTEST_OPTIONS = (
-    *("--hypothesis-profile=mutants", "--assert=plain", "--tb=no"),
+    *("--hypothesis-profile=mutants", "--with-long", "--assert=plain", "--tb=no"),
     *("-p", "no:cacheprovider", "-p", "no:unraisableexception"),
 )
 PYTEST_VARIABLES = {
