@@ -10,6 +10,7 @@ from importlib.util import find_spec
 from itertools import product
 from pathlib import Path
 
+from benchmarks.locks import JAR
 from benchmarks.paper.simulations import FAULTS as SIMULATED_FAULTS
 from rapid.bench.experiments import NOISE
 from rapid.bench.peers import BUILT
@@ -243,7 +244,7 @@ def _publish(setup: Setup, number: int) -> Batches:
 
 
 def _locks(setup: Setup, number: int) -> Batches:
-    has_zookeeper = "zookeeper" in setup.peers and (BUILT / "zookeeper").exists() and find_spec("kazoo")
+    has_zookeeper = "zookeeper" in setup.peers and JAR.exists() and find_spec("kazoo")
     options = "--systems rapid" + " zookeeper" * bool(has_zookeeper) + " --names=0"
     options += " --seconds=0.2" if setup.scale.is_small else " --seconds=5"
     yield [Step(f"locks-{number}", _python("benchmarks.locks", options), 55)], 1

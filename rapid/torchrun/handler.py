@@ -20,7 +20,7 @@ from rapid.torchrun.rounds import ClosedError, Group, Rounds
 
 EXIT_BARRIER = "torchelastic/agent/terminal_state/num_members"
 """The key that exists in the store once the workers of a node have finished."""
-FRAGILE = "with fewer than 3 %s this job cannot survive a failure; add a 'rapid agent' to its endpoints"
+FRAGILE = "with fewer than 3 %s this job cannot survive a failure; add a node or a 'rapid agent'"
 Result = TypeVar("Result")
 logger = logging.getLogger("rapid")
 
