@@ -65,7 +65,7 @@ def main() -> int:
     parser.add_argument("--python", default=sys.executable, help="an interpreter that has PyTorch")
     parser.add_argument("--backends", default="rapid,c10d", metavar="NAME,...")
     parser.add_argument("--scenarios", default=",".join(SCENARIOS), metavar="NAME,...")
-    parser.add_argument("--limit", type=duration, default=40.0, help="for training to continue (40 s)")
+    parser.add_argument("--limit", type=duration, default=30.0, help="for training to continue (30 s)")
     parser.add_argument("--out", type=Path, default=Path("build/torchrun"), metavar="DIR", help="for logs")
     parser.add_argument("--no-targets", action="store_true", help="exit with 0 even if rapid misses one")
     options = parser.parse_args()
