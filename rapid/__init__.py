@@ -63,7 +63,7 @@ if TYPE_CHECKING:
     from rapid import blocking, discovery
     from rapid.cluster import Cluster
     from rapid.locking.block import locks
-    from rapid.locking.held import HeldLock
+    from rapid.locking.claims import HeldLock
     from rapid.messaging.block import messages
     from rapid.runtime.feed import Changes
     from rapid.runtime.lease import Lease
@@ -79,7 +79,7 @@ else:
     _LAZY = {
         "Changes": "rapid.runtime.feed:Changes",
         "Cluster": "rapid.cluster:Cluster",
-        "HeldLock": "rapid.locking.held:HeldLock",
+        "HeldLock": "rapid.locking.claims:HeldLock",
         "Lease": "rapid.runtime.lease:Lease",
         "LockStatus": "rapid.views.lock_status:LockStatus",
         "ScheduleStatus": "rapid.work.schedule_status:ScheduleStatus",

@@ -7,11 +7,10 @@ from typing import TYPE_CHECKING, Self, cast
 
 from rapid.blocking.member import Cluster, unwrap
 from rapid.durations import Duration
-from rapid.locking.on_thread import hold_on_thread
 from rapid.runtime.no_loop import require_no_loop
 
 if TYPE_CHECKING:
-    from rapid.locking.held import HeldLock
+    from rapid.locking.claims import HeldLock
 
 
 class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
@@ -29,12 +28,8 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
 
     def __enter__(self) -> Self:
         require_no_loop()
-        started = self._service.enter()
-        try:
+        with self._service.entering() as started:
             started.result()
-        except BaseException:
-            self._service.retire()
-            raise
         return self
 
     def __exit__(self, *exception: object) -> None:
@@ -45,8 +40,8 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
         self, name: str, *, timeout: Duration | None = None, limit: int = 1
     ) -> AbstractContextManager[HeldLock]:
         """As :meth:`rapid.locks.hold`."""
-        return cast("AbstractContextManager[HeldLock]", hold_on_thread(self._service, name, timeout, limit))
+        return cast("AbstractContextManager[HeldLock]", self._service.hold_on_thread(name, timeout, limit))
 
     def try_hold(self, name: str, *, limit: int = 1) -> AbstractContextManager[HeldLock | None]:
         """As :meth:`rapid.locks.try_hold`."""
-        return hold_on_thread(self._service, name, 0, limit, optional=True)
+        return self._service.hold_on_thread(name, 0, limit, optional=True)

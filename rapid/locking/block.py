@@ -16,8 +16,7 @@ from typing import Self, cast
 from rapid.cluster import Cluster
 from rapid.durations import Duration
 from rapid.errors import SettingsError
-from rapid.locking.held import HeldLock
-from rapid.locking.on_thread import hold_on_thread
+from rapid.locking.claims import HeldLock
 from rapid.locking.service import Service
 from rapid.runtime.clock import clock
 from rapid.transport.mailbox import Mailbox
@@ -54,12 +53,8 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         self._mailbox: Mailbox | None = None
 
     async def __aenter__(self) -> Self:
-        started = self._service.enter()
-        try:
+        with self._service.entering() as started:
             await asyncio.wrap_future(started)
-        except BaseException:
-            self._service.retire()
-            raise
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> None:
@@ -95,7 +90,7 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         self, name: str, *, timeout: Duration | None = None, limit: int = 1
     ) -> AbstractContextManager[HeldLock]:
         """Hold a lock of this block on a thread without an event loop; as :class:`rapid.blocking.locks`."""
-        return cast("AbstractContextManager[HeldLock]", hold_on_thread(self._service, name, timeout, limit))
+        return cast("AbstractContextManager[HeldLock]", self._service.hold_on_thread(name, timeout, limit))
 
     async def run(
         self,
@@ -118,13 +113,7 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
 
     @asynccontextmanager
     async def _hold(
-        self,
-        name: str,
-        timeout: Duration | None,  # noqa: ASYNC109 - as above
-        limit: int,
-        guard: _Guard,
-        *,
-        optional: bool = False,
+        self, name: str, longest: Duration | None, limit: int, guard: _Guard, *, optional: bool = False
     ) -> AsyncIterator[HeldLock | None]:
         loop, changed = asyncio.get_running_loop(), Wakeup()
         if (mailbox := self._mailbox) is None or mailbox.loop is not loop:
@@ -134,7 +123,7 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
             changed.fire()
             guard.watch()
 
-        claim = self._service.claim(name, timeout, limit, lambda: mailbox.post(notice))
+        claim = self._service.claim(name, longest, limit, lambda: mailbox.post(notice))
         claims = self._service.claims
         try:
             claims.add(claim)

@@ -14,11 +14,12 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from rapid.errors import LeaseLost, NotExecuted, Overloaded, RapidError, StateError, WaitTimeout
-from rapid.locking.held import HeldLock
 from rapid.locking.table import BUSY
 from rapid.log import log
+from rapid.runtime.lease import Lease
 from rapid.transport.mailbox import Mailbox
 from rapid.views.token import LockToken
+from rapid.work.on_thread import Stop
 from rapid.work.state import END_BEFORE
 from rapid.work.wakeup import Wakeup
 
@@ -36,6 +37,23 @@ CONFIRMATION_TIMEOUT = 0.5
 """The most seconds that a release waits until other members can take the lock."""
 WARN_AFTER = 5.0
 """Seconds between the warnings of a block that cannot end."""
+
+
+class HeldLock(Lease):
+    """A lock that this member holds. It is the :class:`Lease` on that lock, and invalid after the release."""
+
+    def __init__(self, name: str, token: LockToken, until: Callable[[], float], client: LeaseClient) -> None:
+        super().__init__(until, client)
+        self._token = token
+        self.name: str = name
+        """The name of the lock."""
+        self.stop: threading.Event = Stop(Lease(until, client))
+        """Is set shortly before the lock is lost. Threads cannot be cancelled, and must watch it."""
+
+    @property
+    def token(self) -> LockToken:
+        """The fencing token of this grant, which is greater than all earlier ones for the name."""
+        return self._token
 
 
 @dataclass(eq=False, slots=True)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from contextvars import Context
 from math import inf
 from typing import TYPE_CHECKING
@@ -14,13 +15,14 @@ from typing import TYPE_CHECKING
 from rapid.arguments import require_whole
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError
-from rapid.locking.claims import Claim, Claims
+from rapid.locking.claims import Claim, Claims, HeldLock
 from rapid.locking.grantor import Grantor, Views
 from rapid.runtime.clock import clock
 from rapid.runtime.environment import current
 from rapid.runtime.futures import uncancellable_future
 from rapid.runtime.kept_items import Kept
 from rapid.runtime.lock_survey import PREFIX
+from rapid.runtime.no_loop import require_no_loop
 from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap
 from rapid.views.work_status import SAMPLE, WorkStatus
 from rapid.work.singleton import singleton
@@ -48,8 +50,9 @@ class Service:
         self._started: Future[None] = uncancellable_future()
         self._ended: Future[None] = uncancellable_future()
 
-    def enter(self) -> Future[None]:
-        """Begin to run. The future is done when the block takes claims."""
+    @contextmanager
+    def entering(self) -> Iterator[Future[None]]:
+        """Begin to run, and surround the wait for the future, which is done when the block takes claims."""
         if self._is_entered:
             raise StateError("this block can be entered once; make a new one")
         environment = self.cluster._require_member().environment
@@ -60,7 +63,11 @@ class Service:
         self.claims: Claims = Claims(self.cluster.lease_client, self._loop)
         self._is_entered = True
         self._loop.call_soon_threadsafe(self._start, context=self._context.copy())
-        return self._started
+        try:
+            yield self._started
+        except BaseException:
+            self.retire()
+            raise
 
     def claim(self, name: str, timeout: Duration | None, limit: int, notify: Callable[[], object]) -> Claim:
         """Check the arguments of a request, and return its claim."""
@@ -71,6 +78,23 @@ class Service:
             raise StateError("the block of locks is not entered yet")
         longest = seconds if seconds > 0 else ANSWER_LEASES * self.cluster.settings.lease
         return Claim(_check_name(name, NAME_LIMIT), limit, seconds > 0, longest, notify)
+
+    @contextmanager
+    def hold_on_thread(
+        self, name: str, timeout: Duration | None, limit: int, *, optional: bool = False
+    ) -> Iterator[HeldLock | None]:
+        require_no_loop()
+        changed = threading.Event()
+        claim = self.claim(name, timeout, limit, changed.set)
+        try:
+            self.claims.add(claim)
+            changed.wait(min(claim.timeout, threading.TIMEOUT_MAX))
+            with self.claims.use(claim, optional=optional) as held:
+                yield held
+        finally:
+            if self.cluster._is_mine:  # a forked child holds nothing
+                changed.clear()
+                changed.wait(self.claims.release(claim))
 
     def retire(self) -> Future[None]:
         """Begin to end. The future is done when all holders have stopped."""
@@ -106,9 +130,7 @@ class Service:
             try:
                 stack.callback(client.member.calls.serve(views.name, claims.answer))
             except StateError:
-                raise StateError(
-                    f"this member is already in locks {self._name!r}; share that block"
-                ) from None
+                raise StateError(f"this member is already in locks {self._name!r}; share them") from None
             stack.callback(client.member.calls.serve(f"list:{views.name}", self._list))
             client.register(self)
             stack.callback(client.unregister, self)
