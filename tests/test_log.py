@@ -461,3 +461,19 @@ def test_a_quiet_member_does_not_load_structlog() -> None:
         "sys.exit('structlog' in sys.modules)\n"
     )
     assert done.returncode == 0
+
+
+def test_an_agent_drops_nothing_while_its_first_warning_loads_the_renderer() -> None:
+    done = run(
+        "from rapid.agent.log_lines import printed_log\n"
+        "from rapid.log import log\n"
+        "with printed_log():\n"
+        "    log.warning('first')\n"
+        "    printed = log.flushed()\n"
+        "    while printed and not printed.done():\n"
+        "        log.info('below the level')\n"
+        "    log.warning('last')\n"
+        "    log.flush(15)\n"
+        "    log.flush(15)\n"
+    )
+    assert [line.split()[-1] for line in done.stderr.splitlines()] == ["first", "last"]
