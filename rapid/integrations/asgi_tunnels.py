@@ -32,7 +32,7 @@ OVERHEAD = 256
 BATCH_BYTES = 256 * 1024
 HEARTBEAT = 2.0
 """Seconds between the calls to a peer while its tunnels are idle."""
-PATIENCE = 10.0
+SILENCE_TIMEOUT = 10.0
 """Seconds without an answer after which the tunnels to a peer break."""
 RETRY_PAUSE = 0.1
 SLOWEST_LINK = 100_000
@@ -249,7 +249,7 @@ class Tunnels:
                         self._closing and not isinstance(error, Overloaded)
                     ):
                         return
-                    if self._loop.time() > answered_at + PATIENCE:
+                    if self._loop.time() > answered_at + SILENCE_TIMEOUT:
                         link.give_up()
                         answered_at = self._loop.time()
                     await asyncio.sleep(RETRY_PAUSE)

@@ -119,10 +119,7 @@ class Exchange:
         self._backlog.append(payload)
         if not self._scheduled:
             self._scheduled = True
-            if asyncio._get_running_loop() is self._loop:
-                self._loop.call_soon(self._send_all)
-            else:
-                self._mailbox.post(self._send_all)
+            self._mailbox.post(self._send_all)
 
     def follow_view(self) -> None:
         """Greet the members that are new in the newest view, and give up those that are gone."""
@@ -186,7 +183,7 @@ class Exchange:
         self._confirm()
         return await self._until(lambda: self._confirmed() >= end, seconds)
 
-    async def finish(self, patience: float) -> None:
+    async def finish(self, grace: float) -> None:
         """Send the remaining messages and the last batch, for as long as any listener makes progress."""
         self._closing = True
         self._send_all()
@@ -197,7 +194,7 @@ class Exchange:
         def differs(before: object) -> bool:
             return unfinished() != before
 
-        while (left := unfinished()) and await self._until(partial(differs, left), patience):
+        while (left := unfinished()) and await self._until(partial(differs, left), grace):
             pass
 
     def stop(self) -> None:

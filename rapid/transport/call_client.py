@@ -58,9 +58,9 @@ class Call(Message):
     __slots__ = ("future", "link", "mailbox", "to")
 
     def __init__(
-        self, call_id: int, to: Endpoint, name: bytes, payload: bytes, patience: float, mailbox: Mailbox
+        self, call_id: int, to: Endpoint, name: bytes, payload: bytes, max_wait: float, mailbox: Mailbox
     ) -> None:
-        super().__init__(REQUEST, call_id, payload, name, patience)
+        super().__init__(REQUEST, call_id, payload, name, max_wait)
         self.to = to
         self.mailbox = mailbox
         self.future: asyncio.Future[bytes | CallError] = mailbox.loop.create_future()
@@ -157,7 +157,7 @@ class LocalLink(Link):
             return
         admitted = self._server.admit(call.name, call.size)
         if isinstance(admitted, Service):
-            admitted.dispatch(call.to, payload, call.patience, partial(self._reply, call, admitted))
+            admitted.dispatch(call.to, payload, call.max_wait, partial(self._reply, call, admitted))
         else:
             self._complete(call.id, *admitted)
 
@@ -273,7 +273,7 @@ class RemoteLink(Link):
                 is_absent = kind == REFUSED and not self._is_extended and payload.startswith(ABSENT_IN_0_2)
                 self._complete(call_id, ABSENT if is_absent else kind, payload)
 
-    def _admit(self, kind: int, call_id: int, name: bytes, size: int, patience: float) -> bool:
+    def _admit(self, kind: int, call_id: int, name: bytes, size: int, max_wait: float) -> bool:
         if kind not in (RESPONSE, CLOSE) and kind not in _ERRORS:
             raise WireError("call")
         return kind == CLOSE or call_id in self.pending

@@ -4,9 +4,9 @@ A caller opens a stream of ``CALLS_METHOD`` and names itself in the request meta
 is a frame: a sequence of records. A record is a little-endian header, a service name and a piece of a
 payload::
 
-    kind: u8   call id: u64   patience: f32   name length: u16   payload length: u32   piece length: u32
+    kind: u8   call id: u64   max_wait: f32   name length: u16   payload length: u32   piece length: u32
 
-The patience of a request is the number of seconds that it may wait for its handler to start.
+``max_wait`` is the number of seconds that a request may wait for its handler to start.
 
 A payload that does not fit in its record continues in ``PIECE`` records. Each direction has at most one such
 payload under way, and small messages overtake it. Another format needs another method name.
@@ -66,12 +66,12 @@ _HEADER = struct.Struct("<BQfHII")
 class Message:
     """A request or a reply that waits to be sent."""
 
-    __slots__ = ("_unsent", "id", "kind", "name", "patience", "size")
+    __slots__ = ("_unsent", "id", "kind", "name", "max_wait", "size")
 
     def __init__(
-        self, kind: int, call_id: int, payload: bytes, name: bytes = b"", patience: float = 0.0
+        self, kind: int, call_id: int, payload: bytes, name: bytes = b"", max_wait: float = 0.0
     ) -> None:
-        self.patience = patience
+        self.max_wait = max_wait
         self.kind = kind
         self.id = call_id
         self.name = name
@@ -171,7 +171,7 @@ class Outbox:
             message = queue.popleft()
             if (payload := message.take()) is not None:
                 header = _HEADER.pack(
-                    message.kind, message.id, message.patience, len(message.name), message.size, message.size
+                    message.kind, message.id, message.max_wait, len(message.name), message.size, message.size
                 )
                 parts += (header, message.name, payload)
                 room -= size
@@ -196,7 +196,7 @@ class Outbox:
             room -= _HEADER.size + len(name)
             piece, self._rest = self._rest[:room], self._rest[room:]
             parts += (
-                _HEADER.pack(kind, message.id, message.patience, len(name), message.size, len(piece)),
+                _HEADER.pack(kind, message.id, message.max_wait, len(name), message.size, len(piece)),
                 name,
                 piece,
             )
@@ -211,7 +211,7 @@ class Outbox:
 class Inbox:
     """Reads the frames of one direction of a stream, and joins the pieces of large payloads.
 
-    ``admit(kind, call_id, name, size, patience)`` is called at the first record of each message. When it
+    ``admit(kind, call_id, name, size, max_wait)`` is called at the first record of each message. When it
     returns False, the payload is skipped and takes no memory.
     """
 
@@ -229,7 +229,7 @@ class Inbox:
         while at < len(frame):
             if at + _HEADER.size > len(frame):
                 raise WireError("call")
-            kind, call_id, patience, name_size, size, piece_size = _HEADER.unpack_from(frame, at)
+            kind, call_id, max_wait, name_size, size, piece_size = _HEADER.unpack_from(frame, at)
             name_at = at + _HEADER.size
             piece_at = name_at + name_size
             at = piece_at + piece_size
@@ -239,13 +239,13 @@ class Inbox:
                 if (payload := self._extend(call_id, frame[piece_at:at])) is not None:
                     yield self._kind, call_id, payload
             elif piece_size == size:
-                if self._admit(kind, call_id, frame[name_at:piece_at], size, patience):
+                if self._admit(kind, call_id, frame[name_at:piece_at], size, max_wait):
                     yield kind, call_id, frame[piece_at:at]
             elif self._missing:
                 raise WireError("call")
             else:
                 self._kind, self._id, self._missing = kind, call_id, size - piece_size
-                if self._admit(kind, call_id, frame[name_at:piece_at], size, patience):
+                if self._admit(kind, call_id, frame[name_at:piece_at], size, max_wait):
                     self._pieces = [frame[piece_at:at]]
 
     def _extend(self, call_id: int, piece: bytes) -> bytes | None:

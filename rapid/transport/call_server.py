@@ -134,7 +134,7 @@ class CallerStream:
         if not self._is_extended:
             self._outbox.limit_frames(server.transport.settings.message_limit)
         self._arriving: dict[int, tuple[Service, int, float]] = {}
-        """The service, size and patience of each request that is admitted but not complete."""
+        """The service, size and ``max_wait`` of each request that is admitted but not complete."""
         self._running: set[int] = set()
         self._from_member = True
         self._ended: asyncio.Future[None] = self._loop.create_future()
@@ -205,15 +205,15 @@ class CallerStream:
         self.last_received = self._loop.time()
         self._from_member = self._server.is_member(self._sender, self._node_id)
         for kind, call_id, payload in self._inbox.unpack(frame):
-            service, size, patience = self._arriving.pop(call_id)
+            service, size, max_wait = self._arriving.pop(call_id)
             if kind == NOTICE:
                 reply = partial(_discard, service, size)
             else:
                 self._running.add(call_id)
                 reply = partial(self._post_reply, call_id, service, size)
-            service.dispatch(self._sender, payload, patience, reply)
+            service.dispatch(self._sender, payload, max_wait, reply)
 
-    def _admit(self, kind: int, call_id: int, name: bytes, size: int, patience: float) -> bool:
+    def _admit(self, kind: int, call_id: int, name: bytes, size: int, max_wait: float) -> bool:
         if kind not in (REQUEST, NOTICE) or call_id in self._running or call_id in self._arriving:
             raise WireError("call")
         if self._from_member:
@@ -222,7 +222,7 @@ class CallerStream:
             self._server.transport.stats["rejected:call_of_non_member"] += 1
             admitted = REFUSED, encode_reason(f"{self._sender} is not in its view")
         if isinstance(admitted, Service):
-            self._arriving[call_id] = admitted, size, patience
+            self._arriving[call_id] = admitted, size, max_wait
             return True
         if kind == REQUEST:
             self._outbox.put(Message(self._translate(admitted[0]), call_id, admitted[1]))

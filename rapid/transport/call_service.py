@@ -114,12 +114,12 @@ class Service:
         with self._lock:
             return self.budget.acquire(size)
 
-    def dispatch(self, sender: Endpoint, payload: bytes, patience: float, reply: Reply) -> None:
+    def dispatch(self, sender: Endpoint, payload: bytes, max_wait: float, reply: Reply) -> None:
         """Run the handler for an admitted request, and call ``reply`` once with the outcome. Thread-safe.
 
-        The request is refused when the handler cannot start within ``patience`` seconds.
+        The request is refused when the handler cannot start within ``max_wait`` seconds.
         """
-        request = _Request(sender, payload, self._now() + patience, reply)
+        request = _Request(sender, payload, self._now() + max_wait, reply)
         # A local call saves a turn of the loop, unless its handler would crowd the next turn, or a task
         # factory could run it within the caller's step.
         mailbox = self._application

@@ -111,8 +111,8 @@ class Calls:
         if len(payload) > PAYLOAD_LIMIT:
             raise ValueError(f"the payload has {len(payload)} bytes, and the limit is {PAYLOAD_LIMIT}")
         mailbox = self._caller_mailbox()
-        patience = inf if timeout is None or timeout > _FOR_EVER else timeout / 2
-        call = Call(next(self._ids), to, _encode_name(service), payload, patience, mailbox)
+        max_wait = inf if timeout is None or timeout > _FOR_EVER else timeout / 2
+        call = Call(next(self._ids), to, _encode_name(service), payload, max_wait, mailbox)
         timer = None if timeout is None else mailbox.loop.call_later(timeout, self._expire, call, timeout)
         try:
             # checked again after posting, because the library's loop stops with the last member

@@ -115,7 +115,7 @@ async def _send(
     """Return the handler's response, or the reason why it has not run."""
     timeout = None if deadline == inf else deadline - clock()
     try:
-        response = await block.client.member.calls.request(to, service, request.encode(), timeout)
+        response = await block.member.calls.request(to, service, request.encode(), timeout)
     except Overloaded:
         raise
     except NotExecuted as error:
