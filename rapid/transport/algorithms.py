@@ -1,79 +1,66 @@
 """Finds keys and signatures in a certificate chain that OpenSSL accepts and gRPC's BoringSSL does not.
 
-Needs ``cryptography``. Without this check, such a chain fails at its first handshake with a peer.
+It reads DER itself because the check must work without extras: it keeps a member on its old certificate when
+an unusable one is rotated in.
 """
 
 from __future__ import annotations
 
-import re
-from contextlib import suppress
+from collections.abc import Sequence
 from itertools import pairwise
 
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
-from cryptography.utils import CryptographyDeprecationWarning
-from cryptography.x509 import Certificate, InvalidVersion, load_pem_x509_certificate
-from cryptography.x509.oid import PublicKeyAlgorithmOID
+# Algorithms are identified by the contents of their DER-encoded AlgorithmIdentifier, in hex.
+_RSA = "06092a864886f70d0101"
+_ECDSA = "06082a8648ce3d0403"
+_CURVE = "06072a8648ce3d0201"
+_SHA2 = "06096086480165030402"
 
+KEYS = {
+    _RSA + "01": "RSA",
+    _CURVE + "06082a8648ce3d030107": "P-256",
+    _CURVE + "06052b81040022": "P-384",
+    _CURVE + "06052b81040023": "P-521",
+    _CURVE + "06052b81040021": "P-224",
+    "06032b6570": "Ed25519",
+    "06032b6571": "Ed448",
+    _RSA + "0a": "RSA-PSS",
+    _CURVE + "06052b8104000a": "secp256k1",
+    _CURVE + "06092b24030302080101": "brainpool",
+    "06072a8648ce380401": "DSA",
+}
+"""The names of key types, by the beginning of their identifier."""
 MEMBER_KEYS = ("RSA", "P-256", "P-384")
 """The key types with which gRPC completes a handshake."""
 AUTHORITY_KEYS = (*MEMBER_KEYS, "P-521", "P-224", "Ed25519")
 """The key types whose signatures gRPC verifies."""
 
-_KEYS = {
-    PublicKeyAlgorithmOID.RSAES_PKCS1_v1_5: "RSA",
-    PublicKeyAlgorithmOID.RSASSA_PSS: "RSA-PSS",
-    PublicKeyAlgorithmOID.ED25519: "Ed25519",
-    PublicKeyAlgorithmOID.ED448: "Ed448",
-    PublicKeyAlgorithmOID.DSA: "DSA",
-}
-_PSS_DIGESTS = (hashes.SHA256, hashes.SHA384, hashes.SHA512)
-_DIGESTS = (*_PSS_DIGESTS, hashes.SHA224, hashes.SHA1)
-_UNREADABLE = (ValueError, UnsupportedAlgorithm, InvalidVersion, CryptographyDeprecationWarning)
-"""cryptography is stricter than OpenSSL and gRPC, so a certificate that it rejects may well work."""
-_PEM = rb"(?s)-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----"
+_SIGNATURES = (
+    *(_RSA + digest for digest in ("05", "0b", "0c", "0d", "0e")),  # SHA-1 and SHA-2
+    *(_ECDSA + digest for digest in ("01", "02", "03", "04")),  # SHA-2
+    "06072a8648ce3d0401",  # ECDSA with SHA-1
+    "06032b6570",  # Ed25519
+)
+_PSS_SALTS = {_SHA2 + "01": 32, _SHA2 + "02": 48, _SHA2 + "03": 64}
+"""gRPC accepts PSS padding only with a salt as long as the digest."""
 
 
-def find_unsupported(ca: bytes, certificate: bytes) -> tuple[str, str] | None:
+def find_unsupported(chain: Sequence[bytes]) -> tuple[str, str] | None:
     """Return the field of :class:`rapid.TLS` to blame and the problem, or None when gRPC accepts the chain.
 
-    The arguments are the contents of the files, which OpenSSL has verified.
+    ``chain`` has the certificates in DER, from the member's to the trusted one, as OpenSSL verified them.
     """
-    with suppress(*_UNREADABLE):
-        own = [load_pem_x509_certificate(pem) for pem in re.findall(_PEM, certificate)]
-        return _check_chain(own, _load_authorities(ca)) if own else None
-    return None
-
-
-def _load_authorities(bundle: bytes) -> list[Certificate]:
-    found = []
-    for pem in re.findall(_PEM, bundle):
-        with suppress(*_UNREADABLE):
-            found.append(load_pem_x509_certificate(pem))
-    return found
-
-
-def _check_chain(own: list[Certificate], trusted: list[Certificate]) -> tuple[str, str] | None:
-    chain = own[:1]
     if (key := _key_type(chain[0])) not in MEMBER_KEYS:
         return (
             "certificate",
             f"has a kind of key that gRPC does not accept ({key}); take one of {', '.join(MEMBER_KEYS)}",
         )
-    # the files may hold other authorities too, whose keys do not matter
-    while chain[-1] not in trusted:
-        issuers = [one for one in trusted + own if one not in chain and _has_issued(one, chain[-1])]
-        if not issuers:
-            break
-        chain.append(issuers[0])
-    for signed, issuer in pairwise(chain):
+    for certificate, issuer in pairwise(chain):
         if (key := _key_type(issuer)) not in AUTHORITY_KEYS:
-            return "ca" if issuer in trusted else "certificate", (
+            return "ca" if issuer is chain[-1] else "certificate", (
                 f"has an authority with a kind of key that gRPC does not accept ({key}); "
                 f"take one of {', '.join(AUTHORITY_KEYS)}"
             )
-        if not _is_verifiable(signed, issuer):
+        if not _is_verifiable(certificate):
             return "certificate", (
                 "has a signature that gRPC cannot verify; sign with SHA-256, SHA-384 or SHA-512, "
                 "and give PSS padding a salt as long as the digest"
@@ -81,30 +68,34 @@ def _check_chain(own: list[Certificate], trusted: list[Certificate]) -> tuple[st
     return None
 
 
-def _has_issued(issuer: Certificate, signed: Certificate) -> bool:
-    """Check the signature, because during a rotation two authorities have one name."""
-    with suppress(InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):
-        signed.verify_directly_issued_by(issuer)
-        return True
-    return False
+def _key_type(certificate: bytes) -> str:
+    signed = _children(_children(certificate)[0])[0]
+    # the version is absent in certificates of version 1
+    key_info = _children(signed)[6 if signed[0] == 0xA0 else 5]
+    algorithm = _children(key_info)[0].hex()
+    return next((name for prefix, name in KEYS.items() if algorithm.startswith(prefix)), "unknown")
 
 
-def _key_type(certificate: Certificate) -> str:
-    with suppress(UnsupportedAlgorithm):
-        if isinstance(key := certificate.public_key(), ec.EllipticCurvePublicKey):
-            name = re.sub(r"^secp(\d+)r1$", r"P-\1", key.curve.name)
-            return "brainpool" if name.startswith("brainpool") else name
-    return _KEYS.get(certificate.public_key_algorithm_oid, "unknown")
+def _is_verifiable(certificate: bytes) -> bool:
+    algorithm = _children(_children(certificate)[0])[1]
+    if not algorithm.hex().startswith(_RSA + "0a"):
+        return algorithm.hex().startswith(_SIGNATURES)
+    parameters = _children(algorithm)[1].hex()
+    # the digest is named twice: for the message, and for the mask
+    return any(
+        parameters.count(digest) == 2 and parameters.endswith(f"a2030201{salt:02x}")
+        for digest, salt in _PSS_SALTS.items()
+    )
 
 
-def _is_verifiable(signed: Certificate, issuer: Certificate) -> bool:
-    digest, key = signed.signature_hash_algorithm, issuer.public_key()
-    if not isinstance(signed.signature_algorithm_parameters, padding.PSS):
-        return digest is None or isinstance(digest, _DIGESTS)  # Ed25519 has none
-    if isinstance(digest, _PSS_DIGESTS) and isinstance(key, rsa.RSAPublicKey):
-        # the only padding that gRPC accepts
-        accepted = padding.PSS(padding.MGF1(digest), digest.digest_size)
-        with suppress(InvalidSignature):
-            key.verify(signed.signature, signed.tbs_certificate_bytes, accepted, digest)
-            return True
-    return False
+def _children(der: bytes) -> list[bytes]:
+    """Return the contents of each of the consecutive DER values."""
+    values, at = [], 0
+    while at < len(der):
+        size, at = der[at + 1], at + 2
+        if size > 0x80:
+            length_size = size - 0x80
+            size, at = int.from_bytes(der[at : at + length_size]), at + length_size
+        values.append(der[at : at + size])
+        at += size
+    return values

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any, Protocol
 
 from rapid.errors import TLSError
+from rapid.transport.algorithms import find_unsupported
 
 Path = str | os.PathLike[str]
 Contents = tuple[bytes, bytes, bytes]
@@ -39,9 +40,7 @@ def names_in(tls: Files, contents: Contents) -> tuple[list[str], list[str]]:
     again.
     """
     server, client = (_context(tls, contents, server_side=server_side) for server_side in (True, False))
-    names = _read_names(server, client, tls)
-    _require_supported(tls, contents)
-    return names
+    return _read_names(server, client, tls)
 
 
 def _context(tls: Files, contents: Contents, *, server_side: bool) -> ssl.SSLContext:
@@ -107,6 +106,9 @@ def _read_names(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files) -> t
         ) from error
     except ssl.SSLError as error:
         raise TLSError("certificate", f"{os.fspath(tls.certificate)}: {error.reason}") from error
+    if (unsupported := find_unsupported(_verified_chain(dialled))) is not None:
+        field, problem = unsupported
+        raise TLSError(field, f"{os.fspath(getattr(tls, field))} {problem}")
     found: Mapping[str, Any] = dialled.getpeercert() or {}
     names: list[tuple[str, str]] = list(found.get("subjectAltName", ()))
     return (
@@ -115,12 +117,10 @@ def _read_names(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files) -> t
     )
 
 
-def _require_supported(tls: Files, contents: Contents) -> None:
-    """Refuse algorithms that gRPC lacks, if the extra ``tls`` is installed to read the certificates."""
-    try:
-        from rapid.transport.algorithms import find_unsupported
-    except ImportError:
-        return
-    if (unsupported := find_unsupported(*contents[:2])) is not None:
-        field, problem = unsupported
-        raise TLSError(field, f"{os.fspath(getattr(tls, field))} {problem}")
+def _verified_chain(connection: Any) -> list[bytes]:
+    """Return the peer's certificates in DER, from its own to the trusted one."""
+    if hasattr(connection, "get_verified_chain"):
+        chain = connection.get_verified_chain()
+    else:  # the method is private before Python 3.13
+        chain = connection._sslobj.get_verified_chain()
+    return [one if isinstance(one, bytes) else ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in chain]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from ipaddress import ip_address
@@ -106,14 +105,3 @@ async def test_an_authority_works_or_is_refused_by_name(
         a.say(b.me)
         await until(lambda: b.messages or a.failures)
         assert bool(b.messages) == (problem is None)
-
-
-@on_library_loop
-async def test_without_cryptography_tls_works_and_a_handshake_reports_what_grpc_lacks(tmp_path, monkeypatch):
-    monkeypatch.setitem(sys.modules, "rapid.transport.algorithms", None)
-    for authority, works in (("RSA", True), ("Ed448", False)):
-        tls = rapid.TLS(**write_files(tmp_path, authority, intermediate=False))
-        async with peer(tls=tls) as a, peer(tls=tls) as b:
-            a.say(b.me)
-            await until(lambda: b.messages or a.failures)
-            assert (bool(b.messages), bool(a.failures)) == (works, not works)
