@@ -142,7 +142,7 @@ def test_silent_subjects_are_noise_only_when_most_others_answer_late(late, worse
 def test_the_misses_before_a_silence_remain_noise() -> None:
     links = watched()
     for subject in OTHERS:
-        for answered in (False, True, False):
+        for answered in (False, True, False, False):
             links.record(subject, 0.0, answered=answered)
     miss(links, [ONE], 3)
     assert not links.is_worse(ONE, 1.0)

@@ -81,3 +81,12 @@ def test_silent_voters_are_probed_with_a_backoff_until_the_wait_ends():
         assert departures.due == pytest.approx(now + pause)
     assert departures.permit(None, now)
     assert departures.due == inf
+
+
+def test_the_only_voter_leaves_at_once_and_a_voter_waits_for_its_only_successor():
+    mine = Cut.of([Removal(named(0).endpoint, named(0).node_id, left=True)])
+    assert voter_of(1).permit(mine, 1.0)
+    departures = voter_of(2)
+    assert not departures.permit(mine, 1.0)
+    departures.heard(named(1).endpoint)
+    assert departures.permit(mine, 1.0)

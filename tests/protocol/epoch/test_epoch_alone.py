@@ -308,11 +308,12 @@ def test_a_member_without_a_vote_proposes_nothing() -> None:
 
 def test_more_failures_than_a_majority_tolerates_are_an_epoch_reset() -> None:
     alone = Alone()
+    alone.stats["epoch_resets_proposed"] = 5
     alone.hears(alerts=tuple(alone.down(number) for number in range(1, 6)))
     proposal = alone.epoch.agreement.proposal
     assert proposal is not None
     assert proposal.size == 0
-    assert alone.stats["epoch_resets_proposed"] == 1
+    assert alone.stats["epoch_resets_proposed"] == 6
 
 
 @pytest.mark.parametrize(("age", "resets"), [(0.9, False), (1.0, True)])
@@ -594,3 +595,15 @@ def test_a_crowd_is_reported_in_steps_and_sent_in_one_batch(size: int) -> None:
     assert alone.epoch.gossip.alerts == alerts
     assert alone.epoch.agreement.proposal == Cut.of((), crowd)
     assert [batch.alerts for batch in alone.received_by(at(1))[:1]] == [tuple(alerts)] * (size > 1)
+
+
+def test_the_counters_of_inferred_reports_and_expired_joiners_add_up() -> None:
+    alone = Alone(5)
+    joiners = tuple(Alert(None, named(number), Status.UP, 1) for number in range(2))
+    alone.hears(0.0, alerts=tuple(alert._replace(rings=FEW) for alert in joiners))
+    alone.hears(
+        0.0, alerts=(alone.down(1, ALL & ~alone.rings(1, 2)), alone.down(2, ALL & ~alone.rings(2, 1)))
+    )
+    alone.run(LAN.batch_max_delay)
+    assert alone.stats["joiners_expired"] == len(joiners)
+    assert alone.stats["implicit_alerts"] == alone.epoch.detector.implicit > 0

@@ -193,3 +193,27 @@ def test_a_member_that_becomes_unstable_again_gets_a_new_timeout_behind_the_othe
     watched.detector.add(Alert(None, watched.view.member(at(1)), Status.DOWN, ALL >> 5, revision=2))
     watched.reinforcement.watch(2.0)
     assert watched.reinforcement.due == 1.0 + TIMEOUT
+
+
+def test_a_member_expires_when_the_objections_have_ended_for_two_reviews() -> None:
+    watched = unstable_member()
+    watched.stats["unstable_subjects_dismissed"] = 5
+    watched.report(1, ALL & ~(ALL >> 5), Status.WITHDRAWN)
+    watched.wake(TIMEOUT)
+    watched.detector.add(Alert(None, watched.view.member(at(1)), Status.DOWN, 0b111 << 5, revision=2))
+    assert reviews_until_stable(watched) == UNOPPOSED
+    assert watched.stats["unstable_subjects_dismissed"] == 6
+
+
+def test_an_expired_member_is_not_removed_once_a_single_observer_is_left_to_report_it() -> None:
+    watched = Watched()
+    watched.stats["reports_suppressed"] = 5
+    subject = next(number for number in range(10) if has_heavy_observer(watched, number))
+    watched.report(subject, ALL >> 2 | watched.reports_of(subject))
+    watched.report(subject, 0b11 & ~watched.reports_of(subject), Status.WITHDRAWN)
+    watched.reinforcement.watch(0.0)
+    watched.detector.expire(*watched.detector.unstable)
+    watched.report(subject, ALL & ~watched.reports_of(subject), Status.WITHDRAWN)
+    watched.wake(TIMEOUT)
+    assert watched.detector.propose() is None
+    assert watched.stats["reports_suppressed"] == 6

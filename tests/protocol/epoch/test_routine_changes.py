@@ -32,6 +32,7 @@ def proposes_at(alone, when):
 
 def test_writes_at_about_the_same_time_share_a_cut_and_are_passed_on():
     alone = member(5)
+    assert alone.epoch.due == float("inf"), "an idle epoch does not wake"
     alone.hears(1.0, writes=(A,))
     alone.hears(1.0 + GATHER / 2, writes=(A, B))
     assert proposes_at(alone, 1.0 + GATHER) == Cut.of(writes=[A, B])
@@ -157,3 +158,20 @@ def test_in_a_large_cluster_a_member_leaves_the_hurried_cut_to_the_root_at_first
     assert not alone.epoch.detector.is_hurried
     alone.run(QUIET + 3 * LAN.fast_round_timeout)
     assert alone.epoch.detector.is_hurried
+
+
+def test_two_members_wait_for_each_others_writes_too():
+    alone = member(2)
+    alone.hears(1.0, writes=(A,))
+    assert proposes_at(alone, 1.0 + GATHER) == Cut.of(writes=[A])
+
+
+def test_non_voters_begin_to_resend_at_different_voters():
+    first = set()
+    for me in range(3, 10):
+        alone = member(10, voters=3, me=me)
+        alone.context.writes.add(A, None)
+        alone.epoch.offer_writes(1.0)
+        alone.run(1.0 + LAN.join_attempt_timeout)
+        first.add(alone.sent[-1][1].to)
+    assert len(first) > 1

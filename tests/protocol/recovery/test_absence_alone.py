@@ -86,6 +86,7 @@ def test_a_voter_grants_again_when_the_same_founder_answers_from_this_cluster():
     voter.follow(20.0)
     (question,) = voter.questions()
     assert question.to == FOUNDER
+    assert 0 < question.message.sequence < 1 << 32
     voter.answer(question, sequence=0)
     assert not voter.absence.may_grant(20.0), "the answer to an ordinary probe may be old"
     voter.answer(question)

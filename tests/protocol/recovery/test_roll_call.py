@@ -22,8 +22,9 @@ def ack(number, cluster_id=HERE, version=7, node_id=None):
 
 def test_the_latest_answer_of_each_process_counts():
     roll, peer = roll_of(3), named(1).endpoint
-    roll.record(ack(1, version=6))
-    assert (roll.present, roll.ahead) == ({peer}, {})
+    for version in (6, 7):
+        roll.record(ack(1, version=version))
+        assert (roll.present, roll.ahead) == ({peer}, {})
     roll.record(ack(1, version=8))
     assert (roll.present, roll.ahead) == (set(), {peer: 8})
     roll.record(ack(1, ELSEWHERE, 9))
