@@ -64,7 +64,7 @@ class Names:
             case ast.Return(value=ast.expr() as value) if self._core:
                 # a reason in one word, and no sentence for people
                 words = {text for text in self._texts(value, functions) if re.fullmatch(r"\w+_\w+", text)}
-                alert = "alert_" if functions[:1] == ("problem",) else ""
+                alert = "alert_" if functions[:1] == ("find_problem",) else ""
                 found = {text if text.startswith("late_") else f"rejected:{alert}{text}" for text in words}
         for text in found:
             yield text, getattr(node, "lineno", 0)
