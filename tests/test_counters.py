@@ -149,7 +149,7 @@ def test_the_scan_finds_what_it_is_to_find(tmp_path: Path) -> None:
     )
     (tmp_path / "protocol").mkdir()
     (tmp_path / "protocol" / "b.py").write_text(
-        "def problem(alert):\n"
+        "def find_problem(alert):\n"
         '    return "not_known" if alert else "a sentence"\n'
         "def refusal(name):\n"
         "    def rule(header):\n"
