@@ -16,17 +16,15 @@ from torch.distributed.elastic import rendezvous as api
 
 import rapid
 from rapid.torchrun.options import Options
-from rapid.torchrun.rounds import ClosedError, Group, Rounds
+from rapid.torchrun.rounds import ClosedError, Group, Rounds, logger
 
 EXIT_BARRIER = "torchelastic/agent/terminal_state/num_members"
 """The key that exists in the store once the workers of a node have finished."""
-FRAGILE = "with fewer than 3 %s this job cannot survive a failure; add a node or a 'rapid agent'"
 Result = TypeVar("Result")
-logger = logging.getLogger("rapid")
 
 
 class NotNeededError(api.RendezvousGracefulExitError, api.RendezvousClosedError):  # type: ignore[misc]  # as below
-    """The job has ended while this node stood by."""
+    """The job has finished while this node stood by."""
 
 
 class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent when types are checked
@@ -40,7 +38,7 @@ class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent w
             logger.addHandler(handler := logging.StreamHandler())
             handler.setFormatter(logging.Formatter("rapid: %(levelname)s: %(message)s"))
         if len(options.seeds) < 3:
-            logger.warning(FRAGILE, "endpoints")
+            logger.warning("with fewer than 3 endpoints, their failure keeps new nodes from joining this job")
         self._options, self._loop = options, asyncio.new_event_loop()
         threading.Thread(target=self._loop.run_forever, name="rapid torchrun", daemon=True).start()
         self._rounds = self._run(_bind(options, given.local_addr))
@@ -56,29 +54,32 @@ class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent w
         joining = self._rounds.join(self._open_store, lambda group: _call_on_thread(self._meet, group))
         group, self._store = self._run(joining)
         if len(self._rounds.cluster.view.voters) < 3:
-            logger.warning(FRAGILE, "voters")
+            logger.warning("with fewer than 3 voters this job cannot survive a failure; add a 'rapid agent'")
         bootstrap = api.RendezvousStoreInfo(*group.store)
         return api.RendezvousInfo(self._store, group.rank, len(group.nodes), bootstrap)
 
     def num_nodes_waiting(self) -> int:
         lost, arrived = self._rounds.count_lost(), self._rounds.count_arrivals()
-        if lost and not self._rounds.cluster.lease.valid:
-            logger.warning("restarting: no majority has renewed the lease; on a busy host, raise 'lease'")
         if arrived and not lost and self._store is not None:
             # nodes in the exit barrier take part in no further round; and rank 0 may be frozen
             with suppress(TimeoutError, RuntimeError):
-                return 0 if _call_on_thread(self._store.check, [EXIT_BARRIER]).result(1.0) else arrived
+                arrived = 0 if _call_on_thread(self._store.check, [EXIT_BARRIER]).result(1.0) else arrived
+        if lost and not self._rounds.cluster.lease.valid:
+            logger.warning("restarting: no majority has renewed the lease; on a busy host, raise 'lease'")
+        elif lost + arrived and not self._rounds.is_closed:
+            logger.warning("restarting: %d nodes have failed or restarted, %d have arrived", lost, arrived)
         return lost + arrived
 
     def is_closed(self) -> bool:
         return self._rounds.is_closed
 
     def set_closed(self) -> None:
-        self._run(self._rounds.close())
+        self._run(self._rounds.close(abort=True))
 
     def shutdown(self) -> bool:
         try:
-            self._run(self._rounds.leave())
+            # torchrun calls this while the failure of its workers propagates
+            self._run(self._rounds.leave(abort=sys.exception() is not None))
         except api.RendezvousError as error:
             logger.warning("the other nodes may not know that the job has ended: %s", error)
             return False
@@ -105,11 +106,12 @@ class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent w
         try:
             return future.result()
         except ClosedError:
-            logger.warning(message := f"the job {self._options.job!r} has ended")
+            if self._rounds.is_aborted:
+                raise api.RendezvousClosedError("a node has no restart left, or has closed the job") from None
+            logger.warning(message := f"the job {self._options.job!r} has finished")
             raise (NotNeededError if self._rounds.stands_by else api.RendezvousClosedError)(message) from None
         except (TimeoutError, rapid.JoinError) as error:
-            reason = str(error) or self._rounds.cluster.status.reason or "too few nodes have arrived"
-            raise api.RendezvousTimeoutError(f"timed out: {reason}") from None
+            raise api.RendezvousTimeoutError(f"timed out: {str(error) or self._rounds.describe()}") from None
         except (rapid.BindError, rapid.StateError) as error:
             raise api.RendezvousConnectionError(str(error)) from error
         finally:
@@ -140,13 +142,14 @@ async def _bind(options: Options, local: str | None) -> Rounds:
         for seed in options.seeds
         if (address := _find_local_address(seed.host))
     ]
+    host = local if local and local in (_find_local_address(local), "localhost") else wildcard
     if given.get("votes", True) and "listen" not in given:
         # a voter that returns at the same address lets a cluster recover from the loss of most voters
-        for addresses in endpoints or [{"listen": (wildcard, first.port), "advertise": own}]:
+        for addresses in endpoints or [{"listen": (host, first.port), "advertise": own}]:
             with suppress(rapid.BindError):
                 await (cluster := rapid.Cluster(**addresses | given)).bind()
                 return Rounds(cluster, options)
-    addresses = {"listen": (wildcard, 0), "advertise": own}
+    addresses = {"listen": (host, 0), "advertise": own}
     await (cluster := rapid.Cluster(**addresses | given)).bind()
     return Rounds(cluster, options)
 

@@ -23,7 +23,7 @@ class Options:
         given = {key: _convert(key, str(value)) for key, value in (_TIMEOUTS | dict(conf)).items()}
         self.last_call_timeout, self.close_timeout = given["last_call_timeout"], given["close_timeout"]
         self.read_timeout = given["read_timeout"]
-        names = dict.fromkeys(re.findall(r"[^\s,;]+", endpoints))
+        names = dict.fromkeys(filter(None, map(str.strip, endpoints.split(","))))
         self.seeds = [rapid.Endpoint.parse(n if re.search(r":[^\]]*$", n) else f"{n}:7400") for n in names]
         if not self.seeds:
             raise rapid.SettingsError("--rdzv-endpoint", "missing; list three nodes, as a:7400,b:7400,c:7400")
@@ -44,6 +44,10 @@ class Options:
             "tls": rapid.TLS(**tls) if tls else None,
             **{key: given[key] for key in given.keys() & _MEMBER},
         }
+        self.terms = (
+            f"--nnodes {self.min_nodes}:{self.max_nodes} and lease={self.member['settings'].lease:g}s"
+        )
+        """The options that must be equal on all nodes."""
 
 
 def _convert(key: str, text: str) -> Any:

@@ -10,6 +10,7 @@ import asyncio
 import hashlib
 import logging
 import random
+from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from math import inf
@@ -21,8 +22,11 @@ from rapid.torchrun.options import Options
 POLL = 0.05
 LEASE_MARGIN = 1.2
 """Leases between a removal and the next round: for clocks that drift, and for torchrun's polling."""
-JOB, CLOSED, SINCE = "torchrun.job", "torchrun.closed", "torchrun.since"
+JOB, TERMS, SINCE = "torchrun.job", "torchrun.terms", "torchrun.since"
 TICKET, PORT, ROUND = "torchrun.ticket", "torchrun.port", "torchrun.round"
+FINISHED, ABORTED = "torchrun.finished", "torchrun.aborted"
+"""The keys that close a job. Only an abort stops the workers of the other nodes."""
+logger = logging.getLogger("rapid")
 
 
 class ClosedError(Exception):
@@ -43,7 +47,7 @@ class Rounds:
 
     def __init__(self, cluster: rapid.Cluster, options: Options) -> None:
         self.cluster, self._options, self._now = cluster, options, asyncio.get_running_loop().time
-        self.is_closed = False
+        self.is_closed = self.is_aborted = False
         self.stands_by = True  # it has never run, or a full group runs without it
         self._group: Group | None = None
         self._nodes: dict[str, rapid.Member] = {}  # in order, by node id and ticket
@@ -66,33 +70,47 @@ class Rounds:
                 while not meeting.done() and not self._count_missing(group):  # noqa: ASYNC110 - of a thread
                     await asyncio.sleep(POLL)
                 if meeting.done() and (error := meeting.exception()):
-                    logging.getLogger("rapid").warning("retrying: the store of rank 0 failed: %s", error)
+                    logger.warning("retrying: the store of rank 0 failed: %s", error)
                 elif meeting.done():
                     self._group, self.stands_by = group, False
                     return group, meeting.result()
 
     def count_lost(self) -> int:
-        """Return how many nodes have left the running group."""
-        return 0 if self._group is None or self.is_closed else self._count_missing(self._group)
+        """Return how many nodes have left the running group. An abort counts as the loss of all."""
+        if self._group is None or (self.is_closed and not self.is_aborted):
+            return 0
+        return len(self._group.nodes) if self.is_aborted else self._count_missing(self._group)
 
     def count_arrivals(self) -> int:
         """Return how many waiting nodes the running group has room for."""
         size = len(self._group.nodes) if self._group else 0
         return 0 if self.is_closed else max(0, min(len(self._nodes), self._options.max_nodes) - size)
 
-    async def close(self) -> None:
+    def describe(self) -> str:
+        """Return what this node waits for."""
+        nodes, lease = [str(node.endpoint) for node in self._nodes.values()], self.cluster.settings.lease
+        if reason := self.cluster.status.reason:
+            return reason
+        if not self.cluster.lease.valid:
+            return f"no lease; a majority of the voters, agents too, must answer and have lease={lease:g}s"
+        if self._is_spare():
+            return "this node is a spare, since the group is full"
+        return f"{len(nodes)} of at least {self._options.min_nodes} nodes are there: {', '.join(nodes[:20])}"
+
+    async def close(self, *, abort: bool) -> None:
         """End the job on all nodes. Raises TimeoutError unless the members agree in time."""
-        self.is_closed = True
+        self.is_closed, self.is_aborted = True, self.is_aborted or abort
         async with asyncio.timeout(self._options.close_timeout):
             await self._start()
-            while not await self._publish({CLOSED: self._options.job}):  # noqa: ASYNC110 - a retry
+            entry = {ABORTED if abort else FINISHED: self._options.job}
+            while not await self._publish(entry):  # noqa: ASYNC110 - a retry
                 await asyncio.sleep(POLL)
 
-    async def leave(self) -> None:
+    async def leave(self, *, abort: bool) -> None:
         """Leave the cluster. A node of the running group closes the job first; an evicted one may not."""
         try:
             if self._group and not self.is_closed and self._is_entitled(self._group):
-                await self.close()
+                await self.close(abort=abort)
         finally:
             self._lease.close()
             with suppress(rapid.LeaveTimeout, rapid.StateError):  # all nodes leave at once
@@ -113,7 +131,8 @@ class Rounds:
             self._identity, self._entry[SINCE], self._entry[ROUND] = identity, str(view.version), ""
         if is_new or isinstance(change, rapid.ViewGap) or not all(each.left for each in change.removed):
             self._fenced_until = self._now() + LEASE_MARGIN * self.cluster.settings.lease
-        self.is_closed |= any(member.metadata.get(CLOSED) == job for member in view.members)
+        self.is_aborted |= any(member.metadata.get(ABORTED) == job for member in view.members)
+        self.is_closed |= self.is_aborted or any(one.metadata.get(FINISHED) == job for one in view.members)
         nodes = [member for member in view.members if member.metadata.get(JOB) == job]
         nodes.sort(key=lambda node: (int(node.metadata[SINCE]), node.endpoint))
         self._nodes = {f"{node.node_id}/{node.metadata[TICKET]}": node for node in nodes}
@@ -121,8 +140,13 @@ class Rounds:
     async def _agree(self, port: int, limit: asyncio.Timeout) -> Group:
         options, ticket, proposal = self._options, f"{random.getrandbits(64):x}", ""
         last_call = inf if self.stands_by else self._now()  # after a failure, the survivors are known
+        report_at, reported = self._now() + self.cluster.settings.join_warning, ""
         while not self.is_closed:
-            entry = {JOB: options.job, TICKET: ticket, PORT: str(port), ROUND: proposal}
+            self._require_same_terms()  # before the running group can see this node
+            if self._now() >= report_at and reported != (reported := self.describe()):
+                report_at = self._now() + self.cluster.settings.join_warning
+                logger.warning("waiting for a group: %s", reported)
+            entry = {JOB: options.job, TERMS: options.terms, TICKET: ticket, PORT: str(port), ROUND: proposal}
             is_published = await self._publish(entry)  # otherwise a withdrawal may still be on its way
             nodes, me = self._nodes, f"{self.cluster.node_id}/{ticket}"
             rounds = {key: node.metadata[ROUND] for key, node in nodes.items() if node.metadata[ROUND]}
@@ -131,7 +155,7 @@ class Rounds:
             if is_complete and is_published and may_run:
                 keys, first = [*rounds], nodes[next(iter(rounds))]
                 return Group(proposal, keys, keys.index(me), (first.endpoint.host, int(first.metadata[PORT])))
-            if is_spare := len(rounds.keys() - {me}) >= options.max_nodes:
+            if is_spare := self._is_spare():
                 self.stands_by = True
                 limit.reschedule(self._now() + self.cluster.settings.join_timeout)
             is_enough, candidates = len(nodes) >= options.min_nodes, [*nodes][: options.max_nodes]
@@ -140,6 +164,18 @@ class Rounds:
             proposal = _digest(candidates) if may_run and is_due and me in candidates and not is_spare else ""
             await asyncio.sleep(POLL)
         raise ClosedError
+
+    def _require_same_terms(self) -> None:
+        """Refuse to differ from the oldest node: no round would complete, and voters ignore other leases."""
+        oldest, ours = next(iter(self._nodes.values()), None), self._options.terms
+        if oldest is not None and (theirs := oldest.metadata[TERMS]) != ours:
+            raise rapid.SettingsError("torchrun", f"this node has {ours}, but {oldest.endpoint} has {theirs}")
+
+    def _is_spare(self) -> bool:
+        """Return whether as many other nodes as a group may have propose one round."""
+        others = [node for node in self._nodes.values() if node.endpoint != self.cluster.endpoint]
+        sizes = Counter(node.metadata[ROUND] for node in others if node.metadata[ROUND])
+        return self._options.max_nodes in sizes.values()
 
     async def _publish(self, changes: dict[str, str]) -> bool:
         """Change this node's metadata, and return whether the members have agreed."""

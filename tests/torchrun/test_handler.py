@@ -53,11 +53,27 @@ def test_a_group_shares_a_store_and_an_arrival_waits_until_the_exit_barrier(crea
         wait_until(lambda: first.num_nodes_waiting() == 1)
         _barrier_nonblocking(b.store, 2, _TERMINAL_STATE_SYNC_ID)
         assert first.num_nodes_waiting() == 0
-        second.set_closed()
+        second.shutdown()
         assert isinstance(waiting.exception(60), api.RendezvousGracefulExitError)
     wait_until(first.is_closed)
     with pytest.raises(api.RendezvousClosedError):
         first.next_rendezvous()
+
+
+def test_a_failure_stops_the_other_node_and_fails_the_spare(create):
+    failing, other, spare = (create(2, 2) for _ in range(3))
+    gather([failing, other])
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(spare.next_rendezvous)
+        wait_until(spare._rounds._is_spare)
+        try:
+            raise RuntimeError("as torchrun's ChildFailedError")
+        except RuntimeError:
+            failing.shutdown()
+        assert type(waiting.exception(60)) is api.RendezvousClosedError
+    wait_until(other.num_nodes_waiting)
+    with pytest.raises(api.RendezvousClosedError, match="no restart left"):
+        other.next_rendezvous()
 
 
 def test_nodes_without_a_vote_leave_the_endpoints_to_permanent_voters(create):

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from rapid import Endpoint, SettingsError
+from rapid import Endpoint, EndpointError, SettingsError
 from rapid.torchrun.options import Options
 from tests.support.processes import run_python
 
@@ -46,6 +46,11 @@ def test_options_reach_the_member():
 def test_an_invalid_option_is_named(conf, message):
     with pytest.raises(SettingsError, match=message):
         Options("job", "a:1", (1, 1), conf)
+
+
+def test_endpoints_are_separated_by_commas_only():
+    with pytest.raises(EndpointError, match="not a list"):
+        Options("job", "a:1;b:2", (1, 1), {})
 
 
 def test_the_entry_point_loads_nothing_of_the_library():

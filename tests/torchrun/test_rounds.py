@@ -20,11 +20,12 @@ class Job:
         self.endpoints = self.hosts[:endpoints]
         self.rounds, self.running, self.ended, self.names = {}, {}, {}, []
         self.finished, self.arrived, self.overlaps = set(), defaultdict(set), []
-        self.before_meeting = None
+        self.reasons = {}
+        self.before_meeting, self.failing = None, set()
 
-    def start(self, *numbers, **conf):
+    def start(self, *numbers, limits=None, **conf):
         for number in numbers:
-            options = Options("job", ",".join(self.endpoints), self.limits, self.conf | conf)
+            options = Options("job", ",".join(self.endpoints), limits or self.limits, self.conf | conf)
             self.network.spawn(self.hosts[number], self._run(number, options))
 
     async def start_voters(self, hosts=None):
@@ -62,10 +63,13 @@ class Job:
                 self.running.pop(number, None)
             outcome = "done"
         except ClosedError:
-            outcome = "not needed" if rounds.stands_by else "closed"
+            outcome = "aborted" if rounds.is_aborted else "not needed" if rounds.stands_by else "closed"
         except (TimeoutError, rapid.JoinError):
             outcome = "timed out"
-        await rounds.leave()
+        except rapid.SettingsError as error:
+            outcome = str(error)
+        self.reasons[number] = rounds.describe()
+        await rounds.leave(abort=number in self.failing)
         self.ended[number] = outcome
 
     async def crash(self, *numbers, silent=False):
@@ -173,7 +177,7 @@ async def test_a_closed_job_restarts_nothing_and_refuses_arrivals(network):
     job = Job(network, 2, 4, last_call_timeout=1)
     job.start(0, 1, 2)
     await job.until_running(0, 1, 2)
-    await network.spawn(job.hosts[1], job.rounds[1].close())
+    await network.spawn(job.hosts[1], job.rounds[1].close(abort=False))
     job.start(3)
     await network.until(lambda: job.ended, timeout=10)
     assert job.ended == {3: "not needed"}
@@ -193,6 +197,8 @@ async def test_too_few_nodes_time_out(network, nodes):
     assert not job.ended
     await network.until(lambda: len(job.ended) == len(nodes), timeout=10)
     assert set(job.ended.values()) == {"timed out"}
+    if len(nodes) == 2:
+        assert any(f"2 of at least 3 nodes are there: {job.hosts[0]}" in one for one in job.reasons.values())
 
 
 @virtual
@@ -258,6 +264,59 @@ async def test_two_nodes_survive_a_failure_beside_a_third_voter(network):
     first, second = await job.until_running(0, 1)
     await job.crash(first, silent=True)
     await job.until_running(second, within=10)
+
+
+@pytest.mark.parametrize(
+    ("odd", "named"),
+    [({"lease": 10}, "2:3 and lease=10s"), ({"lease": 1}, "2:3 and lease=1s"), ({"limits": (4, 4)}, "4:4")],
+)
+@virtual(seeds=2)
+async def test_a_node_with_other_terms_is_refused_and_the_job_goes_on(network, odd, named):
+    job = Job(network, 2, 3, last_call_timeout=1)
+    job.start(0, 1)
+    ranks = await job.until_running(0, 1)
+    job.start(2, **odd)
+    await asyncio.sleep(10)
+    assert f"this node has --nnodes {named}" in job.ended[2]
+    assert job.ended[2].endswith("has --nnodes 2:3 and lease=2s")
+    assert (job.ranks(), len(job.names)) == (ranks, 1)
+
+
+@virtual
+async def test_nodes_with_another_lease_than_the_agents_are_told_so(network, caplog):
+    job = Job(network, 1, 1, votes=False, lease=5, join_timeout=15)
+    await job.start_voters()
+    job.start(3)
+    await network.until(lambda: job.ended, timeout=30)
+    assert "agents too, must answer and have lease=5s" in job.reasons[3]
+    assert caplog.text.count("waiting for a group: no lease") == 1
+
+
+@virtual
+async def test_a_failed_node_stops_all_others_and_the_job_can_run_again(network):
+    job = Job(network, 2, 2, votes=False)
+    await job.start_voters()
+    job.start(3, 4, 5)
+    failed, _ = await network.until(job.ranks, timeout=20)
+    job.failing.add(failed)
+    job.finished.add(failed)
+    await network.until(lambda: len(job.ended) == 3, timeout=5)
+    assert job.ended == dict.fromkeys((3, 4, 5), "aborted") | {failed: "done"}
+    job.start(6, 7)
+    await job.until_running(6, 7, within=10)
+
+
+@virtual
+async def test_a_leftover_node_finishes_its_work_and_makes_no_spare_of_a_rerun(network):
+    job = Job(network, 2, 2, votes=False, join_timeout=15)
+    await job.start_voters()
+    job.start(3, 4)
+    await job.until_running(3, 4)
+    job.finished.add(3)
+    await network.until(lambda: job.ended, timeout=5)
+    job.start(5, 6)
+    await network.until(lambda: len(job.ended) == 3, timeout=20)
+    assert (job.ended[5], job.ended[6], list(job.running)) == ("timed out", "timed out", [4])
 
 
 @pytest.mark.verify
