@@ -55,9 +55,9 @@ if TYPE_CHECKING:
 class Cluster(Lifetime):
     """This process as a member of a cluster: start it, read its views, and leave.
 
-    Use it as a block, ``async with Cluster(...) as cluster:``, or call :meth:`start` and :meth:`leave`. With
-    no seeds, or when this process is the first of them and none of the others is in a cluster, it starts a
-    new cluster.
+    Use it as a block, ``async with Cluster(...) as cluster:``, or call :meth:`start` and :meth:`leave`. The
+    process founds a new cluster if it has no seeds, or if it is the first seed and no other one is in a
+    cluster.
 
     The protocol runs on a thread of its own: an application that blocks its event loop stays a
     member. Everything here may be used from any event loop, but not across a fork.
@@ -87,12 +87,12 @@ class Cluster(Lifetime):
         rejoin: Whether this member joins again when the cluster goes on without it (see :class:`Evicted`).
             Where that takes longer than ``settings.rejoin_timeout``, it is closed (see
             :class:`RejoinFailed`).
-        merge: Whether this member moves to another cluster that outranks its own, once that has let it in.
+        merge: Whether this member moves to another cluster that outranks its own, once admitted there.
             By default it does when both have the same ``cluster_name``. Otherwise it moves only while it is
             alone or has just joined; later its cluster stays, without exclusive work, and
             :class:`OtherClusterFound` reports the other one.
         bootstrap_expect: How many processes must see each other before one of the seeds starts a cluster.
-            Those that start together so become one cluster. :meth:`start` returns when the view holds that
+            This keeps a joint start from founding two. :meth:`start` returns when the view holds that
             many, or at once in a cluster that was formed earlier.
         cluster_id: The only cluster to join, in hex, or the one that an operator forced in its place.
         cluster_name: A name of at most 255 bytes that all members must give. Processes with another name, or
@@ -105,20 +105,20 @@ class Cluster(Lifetime):
             voter with this file never founds another cluster. Updates stay, unless the process starts with
             other ``metadata`` or ``votes`` than the last one.
 
-            Such a member stays one when its block or its program ends: it is closed without leaving, so that
-            all machines can be shut down and the cluster goes on afterwards. Only :meth:`leave` leaves, and
-            empties the file once the others have agreed.
+            When its block or program ends, such a member closes without leaving, so the cluster survives a
+            shutdown of all machines. Only :meth:`leave` leaves, and empties the file once the others have
+            agreed.
 
             Each member needs a file of its own, on a local disk. It is only for the same address,
             ``cluster_name`` and ``settings.k``. Never put back an older copy: the member would contradict
             itself.
 
     Raises:
-        EndpointError: An address is not valid. As with the others, nothing was created.
+        EndpointError: An address is not valid.
         MetadataError: The metadata are not str to str, or too large.
         SettingsError: An option is out of range, or contradicts another one: ``cluster_id`` excludes
-            ``merge`` and a ``bootstrap_expect`` above 1, and it, such a ``bootstrap_expect`` and
-            ``votes=False`` need seeds.
+            ``merge`` and a ``bootstrap_expect`` above 1. ``cluster_id``, ``votes=False`` and a
+            ``bootstrap_expect`` above 1 each need seeds.
     """
 
     def __init__(
@@ -167,9 +167,8 @@ class Cluster(Lifetime):
     async def bind(self) -> Endpoint:
         """Listen without joining yet.
 
-        :meth:`start` does this as well. Call it before only where the port is any free one and other
-        processes need to know it, or where :meth:`start` must be quick. Until then this process answers that
-        it is in no cluster.
+        :meth:`start` does this as well. Call it earlier to learn which free port was chosen, or to shorten
+        :meth:`start`. Until it joins, this process answers that it is in no cluster.
 
         Returns:
             The endpoint that the other members will know this one by.
@@ -311,9 +310,9 @@ class Cluster(Lifetime):
     async def force_new_cluster(self) -> View:
         """Continue as a new cluster with the members that this one reaches.
 
-        For an operator, when the majority is gone for good. Never do it while the others may live on
-        elsewhere: there would be two clusters until the two sides reach each other again. Then the others
-        move to the new one, each once that has let it in; those with ``rejoin=False`` are evicted.
+        Call this only when the majority is gone for good. If the others still run, there are two clusters
+        until the sides reach each other. The others then move to the new one, or are evicted if they have
+        ``rejoin=False``.
 
         It takes four ``settings.probe_timeout`` to find out who is reached. The new cluster has a new cluster
         id, and its versions continue those of the old one. A member that was evicted continues alone, and

@@ -93,7 +93,7 @@ class LeaveTimeout(RapidError):
 
 
 class WaitTimeout(RapidError, TimeoutError):
-    """What was waited for did not come within the timeout. It may still come."""
+    """A wait has timed out. The awaited event may still happen."""
 
 
 class PlacementError(RapidError, LookupError):
@@ -112,7 +112,7 @@ class QuorumError(RapidError):
 
 
 class LeaseLost(RapidError):
-    """This member may no longer go on with exclusive work, since another one may do the same."""
+    """The lease has ended. Stop the exclusive work, because another member may take it over."""
 
 
 class CallError(RapidError):
