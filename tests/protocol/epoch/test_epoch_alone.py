@@ -284,7 +284,8 @@ def test_combined_alerts_are_reported_to_the_application_by_observer() -> None:
 def test_an_invalid_alert_is_rejected_and_counted() -> None:
     alone = Alone(5)
     alone.hears(alerts=(Alert(at(1), named(1), Status.DOWN, 1), Alert(at(99), named(2), Status.UP, 1)))
-    assert alone.stats["rejected:alert_about_non_member"] == 1
+    alone.hears(alerts=(Alert(at(1), named(3), Status.DOWN, 1),))
+    assert alone.stats["rejected:alert_about_non_member"] == 2
     assert alone.stats["rejected:alert_of_non_member"] == 1
     assert not alone.alerted
     assert not alone.epoch.gossip.count

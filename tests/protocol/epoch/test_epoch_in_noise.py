@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.alert_rules import WITNESSES
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import LEVEL_0_3
 from rapid.protocol.epoch.epoch import NAMED_VOTERS, OWN_MISSES
@@ -261,3 +262,100 @@ def test_the_demotion_of_a_voter_waits_likewise():
     assert alone.epoch.agreement.proposal is None
     alone.hears(0.0, sender=2)
     assert alone.epoch.agreement.proposal is not None
+
+
+# -- several subjects, restarts and older members
+
+
+@pytest.mark.parametrize("noisy", [False, True])
+def test_one_review_answers_for_every_unstable_subject_that_this_member_observes(noisy):
+    alone = member(40)
+    reported, *subjects = [number for number in range(1, 40) if 0 < alone.rings(number).bit_count() < 3][:3]
+    stranger = next(number for number in range(1, 40) if not alone.rings(number))
+    joiner = next(one for one in map(named, range(999)) if at(0) in alone.view.subjects(one.endpoint)[4:])
+    alone.context.links.watch((), [at(99)])
+    alone.context.links.heard(at(99), 0.0, resent=noisy)
+    alone.epoch.alert(alone.member(reported), Status.DOWN, 1 << alone.rings(reported).bit_length() - 1, 0.0)
+    downs = [
+        alone.down(one, sum(others_than(alone.rings(one))[:4])) for one in (stranger, reported, *subjects)
+    ]
+    alone.hears(0.0, alerts=(Alert(None, joiner, Status.UP, 0b1111), *downs))
+    alone.run(REVIEW + 1.0)
+    assert alone.joiners == [joiner]
+    assert (alone.stats["objections"], alone.stats["reinforcements"]) == ((2, 1) if noisy else (0, 3))
+
+
+def test_an_observer_with_a_standing_report_does_not_object_on_its_other_rings():
+    alone = member(5)
+    subject = next(number for number in range(1, 5) if 1 < alone.rings(number).bit_count() < 5)
+    alone.context.links.watch((), [at(99)])
+    alone.context.links.heard(at(99), 0.0, resent=True)
+    alone.epoch.alert(alone.member(subject), Status.DOWN, 1 << alone.rings(subject).bit_length() - 1, 0.0)
+    alone.hears(0.0, alerts=(alone.down(subject, sum(others_than(alone.rings(subject))[:5])),))
+    alone.run(REVIEW + 1.0)
+    assert not alone.stats["objections"]
+
+
+@pytest.mark.parametrize("status", [Status.DOWN, Status.LEAVING])
+def test_a_restarted_member_withdraws_the_failure_reports_of_its_predecessor(status):
+    alone = member()
+    subjects = [number for number in range(1, 10) if alone.rings(number)][:2]
+    for number in subjects:
+        alone.hears(0.0, alerts=(Alert(at(0), alone.member(number), status, alone.rings(number)),))
+        alone.epoch.on_ack(at(number), alone.member(number).node_id, 0.0)
+    alone.run(1.0)
+    withdrawn = [(Status.WITHDRAWN, alone.rings(number)) for number in subjects if status is Status.DOWN]
+    assert own_alerts(alone)[2:] == withdrawn
+    assert alone.stats["reports_withdrawn"] == len(withdrawn)
+
+
+@pytest.mark.parametrize(("level", "collects"), [(2, False), (3, True)])
+def test_members_of_the_last_release_collect_alerts_along_the_tree(level, collects):
+    alone = member(60, level=level)
+    alone.hears(0.0, alerts=(alone.down(3, 1),), collected=True)
+    assert alone.epoch.collecting is collects
+
+
+@pytest.mark.parametrize(("size", "age", "is_prompt"), [(1, 0.0, True), (2, 0.0, False), (2, 5.0, True)])
+def test_a_single_join_waits_for_others_only_just_after_a_view_change(size, age, is_prompt):
+    alone = member(size)
+    alone.epoch.alert(named(1), Status.UP, 1, age)
+    assert alone.epoch.batch.due == age + (LAN.join_idle_window if is_prompt else LAN.batch_idle_window)
+
+
+@pytest.mark.parametrize("index", [WITNESSES - 1, WITNESSES, None])
+def test_only_the_voters_that_an_alert_can_name_survey(index):
+    me = 39 if index is None else member(40, voters=39).view.voters[index].port - at(0).port
+    alone = member(40, voters=39, me=me)
+    alone.hears(0.0, alerts=(alone.down(me, 1), alone.down((me + 1) % 39, 1)))
+    alone.run(2.0)
+    assert {to for _, to in alone.probed()} == ({at((me + 1) % 39)} if index == WITNESSES - 1 else set())
+
+
+def test_in_a_noisy_network_a_survey_takes_longer_to_find_a_member_silent():
+    alone = member(10, voters=5)
+    alone.context.links.watch((), [at(99)])
+    alone.context.links.heard(at(99), 0.0, resent=True)
+    alone.hears(0.0, alerts=(alone.down(7, 1),))
+    for now, is_reported in ((5.0, False), (10.0, True)):
+        alone.run(now)
+        assert (alone.alerted[-1].status is Status.UNREACHABLE) is is_reported
+
+
+def test_a_voter_that_answers_a_probe_is_not_named_as_missing():
+    alone = member(3)
+    alone.epoch.alert(alone.member(1), Status.DOWN, 0b111111, 0.0)
+    alone.run(LAN.quorum_timeout + 0.9)
+    assert at(2) in alone.epoch.missing_voters(LAN.quorum_timeout + 0.9).voters
+    alone.epoch.on_member_ack(at(2), quorum_lost=False, now=LAN.quorum_timeout + 0.9)
+    assert at(2) not in alone.epoch.missing_voters(LAN.quorum_timeout + 0.9).voters
+
+
+def test_the_full_state_goes_to_the_voter_that_is_probed():
+    alone = member(10, voters=5, me=9)
+    alone.epoch.alert(alone.view.member(alone.view.subjects(at(9))[0]), Status.DOWN, 1, 0.0)
+    alone.run(0.9)
+    alone.sent.clear()
+    alone.run(LAN.probe_interval)
+    (_, state), (_, probe) = alone.sent
+    assert state.to == probe.to
