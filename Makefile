@@ -30,15 +30,15 @@ QUICK_TESTS := $(CORE_TESTS) tests/proto \
 	tests/test_values.py tests/views/test_view.py
 # less these: they need networkx or the generator of protobuf's code, or take longest, with whole clusters in them
 QUICK_LEAVES := tests/overlay/test_cli.py tests/overlay/test_expander.py tests/proto/test_generated.py \
-	tests/consensus/test_exhaustive.py tests/consensus/test_reduction.py \
-	tests/detection/test_one_faulty_member.py tests/protocol/epoch/test_epoch_limits.py tests/protocol/test_flood.py \
-	tests/protocol/recovery/test_merge.py tests/protocol/test_old_faults.py tests/protocol/test_quorum_events.py \
-	tests/protocol/recovery/test_force_new_cluster.py
+	tests/consensus/test_exhaustive.py tests/consensus/test_reduction.py tests/detection/test_one_faulty_member.py \
+	tests/protocol/epoch/test_epoch_limits.py tests/protocol/clusters/test_flood.py \
+	tests/protocol/recovery/test_merge.py tests/protocol/clusters/test_old_faults.py \
+	tests/protocol/clusters/test_quorum_events.py tests/protocol/recovery/test_force_new_cluster.py
 
 # what an interpreter could do otherwise: values, threads, forks and ends; of the protocol a sample is enough
 OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/detection/test_cut_detector.py \
 	tests/protocol/test_node.py tests/protocol/join/test_join_attempt.py tests/protocol/epoch/test_gossip.py \
-	tests/protocol/test_leaving.py tests/protocol/recovery/test_merge.py tests/simulation/test_world.py \
+	tests/protocol/clusters/test_leaving.py tests/protocol/recovery/test_merge.py tests/simulation/test_world.py \
 	tests/runtime/test_cluster.py tests/runtime/test_feed.py tests/runtime/test_loop_thread.py \
 	tests/transport/test_grpc_import.py tests/runtime/test_ordinary_end.py tests/test_blocking.py tests/test_log.py \
 	tests/transport/tls tests/cli/test_certs.py tests/test_values.py tests/views/test_view.py

@@ -11,7 +11,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.levels import level_conflict
 from rapid.overlay.member import PACKED_OFFERS
-from tests.protocol.test_seats import HERE, cluster, voter
+from tests.protocol.clusters.test_seats import HERE, cluster, voter
 
 A, B = voter(0), voter(1)
 VALUE, DELETE = Value("a", 1, b"1"), Value("a", 2, b"", DELETION)

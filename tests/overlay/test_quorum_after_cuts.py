@@ -9,7 +9,7 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.amendments import has_departing_voter, with_quorum
 from rapid.overlay.cut import Cut, Removal
-from tests.protocol.test_seats import cluster, voter, without
+from tests.protocol.clusters.test_seats import cluster, voter, without
 
 A, B, C, D = map(voter, range(4))
 WORKER = voter(5, votes=False)

@@ -66,7 +66,7 @@ def refused() -> set[str]:
 def collected(*arguments: str) -> subprocess.CompletedProcess[str]:
     """Collect tests where the modules of all else are not to be had."""
     plugins = [word for plugin in PLUGINS for word in ("-p", plugin)]
-    options = ["--collect-only", "-qq", "-p", "no:cacheprovider", *plugins]
+    options = ["--collect-only", "-qq", "--assert=plain", "-p", "no:cacheprovider", *plugins]
     return run_python(
         "-c",
         COLLECT,

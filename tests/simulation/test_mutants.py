@@ -20,10 +20,10 @@ from rapid.simulation import ANY, InvariantViolation, Link, World, state_size
 from rapid.simulation.random_worlds.by_seed import run_seed
 from rapid.simulation.random_worlds.random_faults import RandomFaults
 from rapid.simulation.scenarios import stable_cluster
-from tests.protocol import test_agreement as agreement
-from tests.protocol import test_regressions as regressions
-from tests.protocol import test_voters
 from tests.protocol.admission import test_bulk_join as crowds
+from tests.protocol.clusters import test_agreement as agreement
+from tests.protocol.clusters import test_regressions as regressions
+from tests.protocol.clusters import test_voters
 from tests.protocol.epoch import test_convergecast as trees
 from tests.protocol.harness import Net, at, view
 from tests.protocol.join import test_join_attempt

@@ -12,7 +12,7 @@ from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.own_writes import OwnWrites
 from rapid.simulation import InvariantViolation
 from rapid.simulation.random_worlds.writing import WritingFleet, WritingForcing, WritingPowerLoss
-from tests.protocol import test_agreed_values as rules
+from tests.protocol.clusters import test_agreed_values as rules
 
 BUDGET = 40
 """Worlds in which a planted bug must show."""

@@ -1,4 +1,4 @@
-"""Which voters probe others than their subjects; tests/protocol/test_voters.py shows what it is for."""
+"""Which voters probe others than their subjects; tests/protocol/clusters/test_voters.py shows why."""
 
 from __future__ import annotations
 

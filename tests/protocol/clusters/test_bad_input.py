@@ -30,8 +30,7 @@ from rapid.protocol.messages import (
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import Notify, Output, Rejected, Reply
 from rapid.simulation.size import state_size
-
-from .harness import Net, agree, at, view
+from tests.protocol.harness import Net, agree, at, view
 
 SIZE = 30
 PEER, OTHER, NOBODY, OUTSIDE = at(1), at(2), at(77), at(88)

@@ -11,9 +11,8 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.protocol.messages import Message, ProbeAck
 from rapid.protocol.node import Node
-
-from .harness import agree, at, view
-from .scripted_network import ScriptedNetwork
+from tests.protocol.harness import agree, at, view
+from tests.protocol.scripted_network import ScriptedNetwork
 
 
 def test_each_alert_is_passed_on_once_with_its_configuration() -> None:

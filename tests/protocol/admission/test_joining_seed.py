@@ -22,9 +22,8 @@ from rapid.protocol.messages import (
 )
 from rapid.protocol.outputs import Reply, Send
 from rapid.settings import Settings
-
-from .admission.joiners import joiner, request
-from .builders import new_node
+from tests.protocol.admission.joiners import joiner, request
+from tests.protocol.builders import new_node
 
 ME, FOUNDER, CLUSTER = Endpoint("me", 1), joiner(99), ClusterId(b"c" * 16)
 WARD = joiner(0)

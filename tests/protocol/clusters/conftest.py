@@ -9,5 +9,5 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--rewrite-transcripts",
         action="store_true",
-        help="write the files that tests/protocol/test_transcripts.py compares with, instead of comparing",
+        help="write the files that test_transcripts.py compares with, instead of comparing",
     )

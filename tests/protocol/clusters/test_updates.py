@@ -9,9 +9,8 @@ import pytest
 
 from rapid.protocol.messages import UpdateRequest
 from rapid.simulation import ANY, Link
+from tests.protocol.voting import at, expect_size, mixed_cluster, process, roles, view, voters
 from tests.simulation.scenarios import version
-
-from .voting import at, expect_size, mixed_cluster, process, roles, view, voters
 
 SIZES = [(1, 0), (2, 0), (5, 0), (30, 0), (1, 4), (3, 2), (3, 30), (30, 5)]
 

@@ -13,9 +13,8 @@ from rapid.protocol.outputs import Event, Evicted, Installed, Left
 from rapid.settings import Settings
 from rapid.simulation import World
 from rapid.simulation.scenarios import stable_cluster
-
-from .harness import agree
-from .scripted_network import ScriptedNetwork, without_votes
+from tests.protocol.harness import agree
+from tests.protocol.scripted_network import ScriptedNetwork, without_votes
 
 
 def view_of(world: World, member: Endpoint) -> Configuration:

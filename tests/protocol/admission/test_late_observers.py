@@ -5,9 +5,8 @@ from __future__ import annotations
 from rapid.overlay.member import Endpoint
 from rapid.protocol.messages import Admitted, Cuts, Decided, GossipBatch, Message, ObserveRequest, Snapshot
 from rapid.protocol.node import Node
-
-from .harness import agree, at, view
-from .scripted_network import ScriptedNetwork
+from tests.protocol.harness import agree, at, view
+from tests.protocol.scripted_network import ScriptedNetwork
 
 
 class Unaware:

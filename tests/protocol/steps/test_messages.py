@@ -317,7 +317,7 @@ def test_a_joiner_is_not_led_into_a_replaced_cluster() -> None:
     process.run_answered(3.0)
     asked = process.node._parts.state.attempt
     assert asked is not None
-    reply = JoinReply(at(1), JoinStatus.SAFE_TO_JOIN, ELSEWHERE, 3, (at(5),), attempt=asked._attempt)
+    reply = JoinReply(at(1), JoinStatus.SAFE_TO_JOIN, ELSEWHERE, 3, (at(5),), attempt=asked._asking.attempt)
     process.hears(reply, 3.0)
     assert process.node.stats["replies_of_replaced_clusters"] == 1
     assert not process.sent(ObserveRequest)

@@ -11,10 +11,9 @@ from rapid.settings import Settings
 from rapid.simulation import ANY, Link, World
 from rapid.simulation.engine.process import Process
 from rapid.simulation.random_worlds.checks import Stability
+from tests.protocol.harness import Net, agree
+from tests.protocol.voting import at, expect_size, mixed_cluster, process, view, voters
 from tests.simulation.scenarios import expect_no_change, version
-
-from .harness import Net, agree
-from .voting import at, expect_size, mixed_cluster, process, view, voters
 
 LAN = Settings.lan()
 

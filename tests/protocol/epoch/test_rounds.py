@@ -8,9 +8,8 @@ from itertools import pairwise
 import pytest
 
 from rapid.protocol.epoch.agreement import STAGGERED_COORDINATORS
-
-from .fakes import epoch_of
-from .harness import Net, view
+from tests.protocol.fakes import epoch_of
+from tests.protocol.harness import Net, view
 
 
 @pytest.mark.parametrize("size", [5, 30, 100])

@@ -14,9 +14,8 @@ from rapid.protocol.admission.join_handler import REASONS
 from rapid.protocol.messages import JoinerUnreachable, JoinReply, JoinStatus, Message, Probe
 from rapid.protocol.outputs import Evicted, Installed, JoinFailed
 from rapid.settings import Settings
-
-from .harness import Net, agree, at, view
-from .scripted_network import ScriptedNetwork
+from tests.protocol.harness import Net, agree, at, view
+from tests.protocol.scripted_network import ScriptedNetwork
 
 OUTSIDE = at(9)
 

@@ -16,10 +16,9 @@ from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.messages import Decided, GossipBatch, Message
 from rapid.protocol.outputs import Send
 from rapid.settings import Settings
+from tests.protocol.harness import agree, at, view
+from tests.protocol.scripted_network import ScriptedNetwork, without_votes
 from tests.simulation.scenarios import coordinator_crash
-
-from .harness import agree, at, view
-from .scripted_network import ScriptedNetwork, without_votes
 
 SECOND = Rank(2, 0)
 """The first member of ring 0 coordinates the first classic round."""

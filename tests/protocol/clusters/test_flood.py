@@ -35,9 +35,8 @@ from rapid.protocol.messages import (
 )
 from rapid.protocol.node import Node
 from rapid.simulation.size import state_size
-
-from .fakes import named, up
-from .harness import Net, agree, at, view
+from tests.protocol.fakes import named, up
+from tests.protocol.harness import Net, agree, at, view
 
 SIZE = 6
 LIAR = at(1)

@@ -4,7 +4,7 @@ Each function below is a scenario, and the file of its name in ``transcripts/`` 
 shows of it. Its docstring says what to look at, and stands at the top of the file. After a change that is
 meant, write the files anew and read what has changed::
 
-    pytest tests/protocol/test_transcripts.py --rewrite-transcripts
+    pytest tests/protocol/clusters/test_transcripts.py --rewrite-transcripts
     git diff tests/protocol/transcripts
 """
 
