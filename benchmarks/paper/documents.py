@@ -87,7 +87,10 @@ def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:
     """
     tables = {name: build(results) for name, build in page.TABLES.items()}
     tables = {name: table for name, table in tables.items() if table.entries()}
-    stated = next((table.origin() for table in tables.values()), None)
+    marked = {match["name"] for file in files for match in MARKED.finditer(file.read_text(encoding="utf-8"))}
+    # tables that stay still depend on the page's statement of the machine, so new ones then name their own
+    is_complete = marked - {"machine"} <= tables.keys()
+    stated = next((table.origin() for table in tables.values()), None) if is_complete else None
     contents = {
         name: table.format(with_ranges=False) + f"\n\n{table.caption(stated)}" * (name != "headline")
         for name, table in tables.items()

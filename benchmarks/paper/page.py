@@ -152,7 +152,9 @@ def noise(results: Results) -> Table:
         for system, runs in split(results.where(experiment=f"noise-{percent}"), "{system}").items()
     }
     columns = {"members removed": "healthy_removed", "whole after the repair, s": "repair_seconds"}
-    return tabulate("Loss on every link", "loss, system", rows, columns)
+    table = tabulate("Loss on every link", "loss, system", rows, columns)
+    table.method = "All systems run at once, which counts as others' CPU."
+    return table
 
 
 def exclusive(results: Results) -> Table:

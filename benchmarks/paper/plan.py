@@ -216,7 +216,11 @@ def _noise(setup: Setup, number: int) -> Batches:
     peers = [OURS[0], *(peer for peer in setup.peers if peer.startswith(("memberlist", "kinship")))]
     settle = 1.5 * scale.fault_settle
     seconds = scale.fault + 2 * settle + scale.faulty / 2
-    yield [_bench(here, "noise", list(NOISE), peers, scale.faulty, number, seconds, settle=settle)], 1
+    for rate in NOISE:  # the systems share the machine, as in _faults
+        steps = [
+            _bench(here, "noise", [rate], [p], scale.faulty, number, seconds, settle=settle) for p in peers
+        ]
+        yield steps, len(steps)
 
 
 def _cold(setup: Setup, number: int) -> Batches:

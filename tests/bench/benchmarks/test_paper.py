@@ -131,13 +131,23 @@ class TestPages:
             f"<!-- figures: {name} -->\nold {name}\n<!-- end -->" for name in ("machine", "peers", "calls")
         )
         page.write_text("\n\nProse.\n\n".join(marked))
-        assert rewrite_pages(Results.read(tmp_path), [page]) == ["calls"]
+        assert rewrite_pages(Results.read(tmp_path), [page]) == ["machine", "calls"]
         text = page.read_text()
         assert "| bootstrap of 3, s | 2.5 |" in text
         assert "`make paper PARTS=plain`" in text
-        assert [text.count(each) for each in ("Prose.", "Abacus", "aaaa", "old ")] == [2, 1, 1, 1]
+        assert [text.count(each) for each in ("Prose.", "Abacus", "aaaa", "old ")] == [2, 1, 1, 2]
+        assert "old machine" in text, "the table that stays was not measured on the new commit"
         rewrite_pages(Results.read(tmp_path), [page])
         assert page.read_text() == text
+
+    def test_the_machine_is_stated_once_when_all_tables_are_replaced(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        page = tmp_path / "page.md"
+        page.write_text(
+            "".join(f"<!-- figures: {name} -->\nold\n<!-- end -->\n" for name in ("machine", "peers"))
+        )
+        assert rewrite_pages(Results.read(tmp_path), [page]) == []
+        assert [page.read_text().count(each) for each in ("Commit aaaa", "aaaa", "old\n")] == [1, 1, 0]
 
     def test_each_marker_in_the_docs_has_a_table_of_its_own(self):
         names = [match["name"] for page in command.PAGES for match in MARKED.finditer(page.read_text())]
