@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
@@ -19,6 +18,7 @@ from fastapi.testclient import TestClient
 
 import rapid
 from rapid import blocking
+from tests.support.waiting import wait_until
 
 from .blocks import ROOT, python
 from .page_runner import ENGINES
@@ -70,9 +70,7 @@ def test_the_fastapi_service_finds_the_owner_of_a_user(agent: blocking.Cluster) 
 
 def test_the_fastapi_consumers_run_all_shards_beside_an_agent(agent: blocking.Cluster) -> None:
     with TestClient(import_module("examples.sharded_orders").app) as client:
-        deadline = time.monotonic() + 45
-        while not (found := client.get("/shards").json())["running"]:
-            assert time.monotonic() < deadline
+        found = wait_until(lambda: (shards := client.get("/shards").json())["running"] and shards, every=0.1)
         assert client.get("/cluster").json()["size"] == 2
     assert len(found["owners"]) == 12
     assert set(found["owners"].values()) == {found["me"]}

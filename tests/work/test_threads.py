@@ -77,19 +77,21 @@ def test_the_leader_calls_the_function_until_the_block_ends(exclusive: bool) -> 
         assert single.token is None
 
 
-def test_each_shard_runs_on_one_member_at_a_time() -> None:
-    work = Work()
+@pytest.mark.parametrize("all_drain", [True, False], ids=["all drain", "one drains"])
+def test_each_shard_runs_on_one_member_at_a_time(all_drain: bool) -> None:
+    work, shards = Work(), range(32)  # so many that the ring gives each member some
+    drain = work.drain if all_drain else None
     with ExitStack() as stack:
         first = stack.enter_context(member())
-        mine = stack.enter_context(blocking.shards(first, SHARDS, work, drain=work.drain))
-        wait_until(lambda: len(mine.running) == len(SHARDS))
+        mine = stack.enter_context(blocking.shards(first, shards, work, drain=work.drain))
+        wait_until(lambda: len(mine.running) == len(shards))
         for _ in range(2):
-            with member(first) as other, blocking.shards(other, SHARDS, work) as theirs:
-                wait_until(lambda: theirs.running and len(mine.running) + len(theirs.running) == len(SHARDS))
+            with member(first) as other, blocking.shards(other, shards, work, drain=drain) as theirs:
+                wait_until(lambda: theirs.running and len(mine.running) + len(theirs.running) == len(shards))
                 moved = theirs.running
-                assert sorted([*mine.running, *moved]) == list(SHARDS)
+                assert sorted([*mine.running, *moved]) == list(shards)
                 assert set(moved) <= set(work.drained)
-            wait_until(lambda: len(mine.running) == len(SHARDS))
+            wait_until(lambda: len(mine.running) == len(shards))
     assert work.overlaps == []
     assert not +work.now
 
