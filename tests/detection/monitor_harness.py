@@ -17,6 +17,7 @@ from rapid.detection.failure_detector import (
     PhiAccrualDetector,
     WindowedDetector,
 )
+from rapid.detection.link_quality import LinkQuality
 from rapid.detection.monitor import CheckSubject, Faulty, Monitor, ProbeSubject, Step
 from rapid.detection.timer_lag import TimerLag
 from rapid.overlay.configuration import Configuration
@@ -65,6 +66,7 @@ class Bench:
         self.settings = settings
         self.stats = Counter[str]()
         self.lag = TimerLag(settings.probe_timeout)
+        self.links = LinkQuality(settings.probe_interval)
         self.probes: list[tuple[float, Endpoint]] = []
         self.checks: list[tuple[float, Endpoint, int]] = []
         """When the application was asked about which subject, for the probe of which number."""
@@ -78,6 +80,7 @@ class Bench:
             checks=checks,
             stats=self.stats,
             lag=self.lag,
+            links=self.links,
             tick_origin=tick_origin,
         )
         self.configuration = Configuration.of(ClusterId(bytes(16)), 1, map(member, range(size)), settings.k)

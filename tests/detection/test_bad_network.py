@@ -1,0 +1,149 @@
+"""What a monitor learns about the network, and how it spares subjects that are slow or silent."""
+
+from itertools import pairwise
+from math import inf
+
+import pytest
+
+from rapid.detection.link_quality import WINDOW
+from rapid.detection.monitor import BACKOFF_AFTER, LONGEST_PAUSE
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import NodeId
+from tests.detection.monitor_harness import LAN, Bench, at, member
+
+RESEND = LAN.probe_timeout / 2
+
+
+def settled(size=6, **options):
+    bench = Bench(size, **options)
+    bench.run(10.0)
+    return bench
+
+
+def with_silent_subject(bench):
+    bench.subjects[bench.one].silent_from = bench.now
+    bench.until_verdict(bench.one)
+    return bench
+
+
+def pauses(bench, seconds):
+    """Return the pauses between the next messages to the first subject."""
+    began = bench.now
+    bench.run(seconds)
+    return [round(after - before, 3) for before, after in pairwise(bench.sent(bench.one, began))]
+
+
+def test_the_probes_of_a_faulty_silent_subject_back_off_and_are_not_resent():
+    bench = with_silent_subject(settled())
+    usual = [RESEND, LAN.probe_interval - RESEND]
+    assert pauses(bench, 14.0)[: 2 * BACKOFF_AFTER + 2] == [
+        *usual,
+        RESEND,
+        2 - RESEND,
+        LONGEST_PAUSE,
+        LONGEST_PAUSE,
+    ]
+    bench.subjects[bench.one].silent_from = inf
+    bench.run(LONGEST_PAUSE + 0.1)
+    assert pauses(bench, 2.1)[0] == LAN.probe_interval
+
+
+def test_forgotten_outcomes_clear_the_verdict_and_keep_the_backoff():
+    bench = with_silent_subject(settled())
+    bench.run(10.0)
+    rings = bench.edge(bench.one).rings
+    bench.monitor.forget_outcomes()
+    assert not bench.monitor.faulty(bench.now)
+    assert bench.edge(bench.one).rings == rings
+    began = bench.now
+    bench.verdicts.clear()
+    bench.until_verdict(bench.one)
+    times = bench.sent(bench.one, began)
+    assert [after - before for before, after in pairwise(times)] == pytest.approx(
+        [LONGEST_PAUSE] * (LAN.detector_failures - 1)
+    )
+    assert list(bench.verdicts) == [bench.one]
+
+
+@pytest.mark.parametrize(("rtt", "noisy"), [(RESEND - 0.01, False), (RESEND + 0.01, True), (0.9, True)])
+def test_an_answer_after_the_resend_is_noise(rtt, noisy):
+    bench = settled()
+    bench.subjects[bench.one].rtt = rtt
+    bench.run(4.0)
+    assert bench.links.is_noisy(bench.now) is noisy
+
+
+def test_slow_first_answers_and_slow_health_checks_are_no_noise():
+    bench = Bench(checks=True)
+    for subject in bench.subjects.values():
+        subject.rtt = RESEND + 0.01
+    bench.until(lambda: bench.probes)
+    for subject in bench.subjects.values():
+        subject.rtt, subject.takes = 0.001, RESEND + 0.1
+    bench.run(0.5)
+    assert not bench.links.is_noisy(bench.now)
+    bench.run(5.0)
+    assert not bench.links.is_noisy(bench.now)
+
+
+def test_the_answer_of_another_process_is_no_noise():
+    bench = with_silent_subject(settled())
+    bench.monitor.answered(bench.one, NodeId(b"another process "), 0, bench.now)
+    bench.monitor.answered(at(99), NodeId(b"another process "), 0, bench.now)
+    assert not bench.links.is_noisy(bench.now)
+
+
+@pytest.mark.parametrize("fault", ["silent", "unhealthy"])
+def test_noise_delays_the_report_of_a_silent_subject_and_not_of_an_unhealthy_one(fault):
+    bench = settled(checks=True)
+    for endpoint in bench.subjects.keys() - {bench.one}:
+        for _ in range(WINDOW):
+            bench.links.record(endpoint, bench.now, answered=False)
+        bench.links.heard(endpoint, bench.now, resent=True)
+    bench.monitor.configure(bench.configuration, at(0), bench.now)  # another view keeps what was measured
+    if fault == "silent":
+        bench.subjects[bench.one].silent_from = bench.now
+    else:
+        bench.subjects[bench.one].passes = False
+    assert (bench.until_verdict(bench.one) > WINDOW / 2) is (fault == "silent")
+
+
+def test_a_failed_health_check_is_no_missed_probe():
+    bench = settled(checks=True)
+    bench.subjects[bench.one].passes = False
+    bench.until_verdict(bench.one)
+    bench.links.distrust(bench.one)
+    assert not bench.links.is_worse(bench.one, bench.now, least=1)
+
+
+@pytest.mark.parametrize("lags", [False, True])
+@pytest.mark.parametrize("size", [5, 6, 8])
+def test_late_answers_of_most_subjects_count_as_lag(size, lags):
+    bench = settled(size)
+    slow = len(bench.subjects) // 2 + lags
+    for subject in list(bench.subjects.values())[:slow]:
+        subject.rtt = RESEND + 0.1
+    began = bench.now
+    bench.until(lambda: bench.sent(bench.one, began))
+    bench.run(RESEND + 0.1)
+    assert bench.lag.at(bench.now) == pytest.approx(0.1 * lags, abs=0.005)
+
+
+def test_a_voter_that_returns_from_its_seat_is_judged_anew():
+    bench = with_silent_subject(settled())
+    view, seat = bench.configuration, bench.configuration.member(bench.one)
+    others = [one for one in view.members if one != seat]
+    seated = Configuration.of(view.cluster_id, 2, others, LAN.k, seats=(seat,))
+    for _ in range(2):
+        bench.monitor.configure(seated, at(0), bench.now, others=[bench.one])
+        assert bench.edge(bench.one).faulty
+    bench.monitor.configure(view, at(0), bench.now)
+    assert not bench.edge(bench.one).faulty
+
+
+def test_a_voter_on_its_seat_observes_nobody():
+    bench = settled()
+    view = bench.configuration
+    seated = Configuration.of(view.cluster_id, 2, map(member, range(1, 6)), LAN.k, seats=(member(0),))
+    bench.monitor.configure(seated, at(0), bench.now)
+    assert not bench.monitor.edges
