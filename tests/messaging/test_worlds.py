@@ -17,6 +17,7 @@ from rapid.testing import VirtualNetwork, virtual
 
 FAULTY, CALM = 40.0, 60.0
 """Seconds with faults, and seconds for the consequences."""
+FAULTS = ["crash", "leave", "cut and leave", "partition", "cut", "suspend", "block"]
 TOLD_WITHIN = 30.0
 """Seconds after which a listener that runs has a message of a member of its view, or was told."""
 
@@ -52,7 +53,7 @@ class Block:
         ) as peers:
             self.entered = network.now
             while network.now < until:
-                for _ in range(network.random.choice([1, 1, 1, 20]) if network.now < FAULTY else 0):
+                for _ in range(network.random.choice(self.world.bursts) if network.now < FAULTY else 0):
                     padding = b" " * network.random.choice([1, 900])
                     peers.publish(b"%d %d" % (self.number, len(self.published)) + padding)
                     self.published.append(network.now)
@@ -94,8 +95,10 @@ class Block:
 
 
 class World:
-    def __init__(self, network):
-        self.network, self.blocks = network, []
+    def __init__(self, network, faults=FAULTS):
+        self.network, self.faults, self.blocks = network, faults, []
+        # the overflows of bursts call missed so often that they would hide a call that is lacking
+        self.bursts = network.random.choice([[1], [1, 1, 1, 20]])
         self.seen = defaultdict(list)
         """For a listener and a sender, the times at which the sender was in the listener's view."""
         self.stopped = defaultdict(float)
@@ -118,7 +121,7 @@ class World:
 
     async def strike(self, victim, other):
         network, random = self.network, self.network.random
-        match random.choice(["crash", "leave", "cut and leave", "partition", "cut", "suspend", "block"]):
+        match random.choice(self.faults):
             case "crash":
                 await network.crash(victim, silent=random.random() < 0.5)
             case "leave" | "cut and leave" as fault:
@@ -131,6 +134,7 @@ class World:
                 network.partition(victim)
             case "cut":
                 network.cut(victim, other)
+                await asyncio.sleep(random.choice([0, 1.5 * TOLD_WITHIN]))
             case "suspend":
                 self.stopped[victim] += 15
                 network.suspend(victim)
@@ -187,10 +191,17 @@ def hide(words):
 
 @pytest.mark.verify
 @pytest.mark.parametrize(
-    "plant", [repeat_batches, hide("did not arrive"), hide("too slow"), hide("is silent"), hide("farewell")]
+    ("plant", "faults"),
+    [
+        (repeat_batches, FAULTS),
+        (hide("did not arrive"), FAULTS),
+        (hide("too slow"), FAULTS),
+        (hide("is silent"), ["cut"]),
+        (hide("farewell"), ["cut and leave"]),
+    ],
 )
-def test_a_planted_bug_is_found(plant, monkeypatch):
+def test_a_planted_bug_is_found(plant, faults, monkeypatch):
     plant(monkeypatch)
     with pytest.raises(AssertionError, match="silent gap|out of order"):  # noqa: PT012
         for seed in range(40):
-            VirtualNetwork(seed=seed).run(lambda network: World(network).run())
+            VirtualNetwork(seed=seed).run(lambda network: World(network, faults).run())
