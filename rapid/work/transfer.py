@@ -138,7 +138,8 @@ class Transfers(Generic[Key]):
 
     def _takes_items(self, view: View, endpoint: Endpoint) -> bool:
         job = self._block.job
-        offers = find_offers(view, endpoint, job.kind, job.name)
+        # a block without a hand-off time serves no transfers, and begins once this member has released
+        offers = [offer for offer in find_offers(view, endpoint, job.kind, job.name) if offer.handoff]
         return self._service in [_service(offer._replace(name=job.name)) for offer in offers]
 
     async def _wait_for_view(self, view: View, deadline: float) -> bool:

@@ -242,3 +242,20 @@ async def test_a_voter_may_leave_just_after_another_was_suspended(network):
     for _ in range(8):
         await client.expect_all()
         await asyncio.sleep(0.5)
+
+
+@pytest.mark.parametrize(("old_drains", "new_drains"), [(True, False), (False, True), (True, True)])
+@virtual
+async def test_a_deploy_that_adds_or_removes_a_drain_leaves_no_shard_idle(network, old_drains, new_drains):
+    async def drain(shard, token):
+        pass
+
+    async def start(drains):
+        member = await network.add()
+        return Held(network, member, rapid.shards(member, SHARDS, forever, drain=drain if drains else None))
+
+    old = await start(old_drains)
+    await network.until(lambda: old.block and len(old.block.running) == SHARDS)
+    new = await start(new_drains)
+    await network.until(lambda: len(old.block.running) < SHARDS)
+    await network.until(lambda: len(old.block.running) + len(new.block.running) == SHARDS, timeout=1.0)
