@@ -7,7 +7,6 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context
-from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
@@ -99,7 +98,7 @@ class Service:
         self._now = library.loop.time
         self._application = Mailbox(asyncio.get_running_loop(), HANDLERS_PER_TURN)
         self._context = copy_context()
-        self._tasks: set[asyncio.Task[bool]] = set()
+        self._tasks: dict[asyncio.Task[bool], Reply] = {}
         self._waiting: deque[_Request] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._expected = 0.0
@@ -163,8 +162,8 @@ class Service:
                 self._reply(request.reply, ABSENT, encode_reason(f"service {self.name!r} has stopped"))
             else:
                 task = self._application.loop.create_task(self._run(request), context=self._context.copy())
-                self._tasks.add(task)
-                task.add_done_callback(partial(self._finish, request.reply))
+                self._tasks[task] = request.reply
+                task.add_done_callback(self._finish, context=self._context)
 
     def _refuse_late(self, request: _Request, cause: bytes) -> None:
         self._reply(request.reply, OVERLOADED, b"it waited half of its timeout for " + cause)
@@ -191,12 +190,17 @@ class Service:
             raise TypeError(f"expected bytes as the response, not {type(response).__name__}")
         if len(response) > PAYLOAD_LIMIT:
             raise ValueError(f"the response has {len(response)} bytes, and the limit is {PAYLOAD_LIMIT}")
-        if is_admitted := self._admit_response(len(response)):  # at once: many handlers may end in one turn
-            request.reply(RESPONSE, response)
-        return is_admitted
+        if not self._admit_response(len(response)):  # at once: many handlers may end in one turn
+            return False
+        # another turn of this loop would compete with the library's thread for the interpreter's lock
+        if not self._waiting and (task := asyncio.current_task()) in self._tasks:
+            task.remove_done_callback(self._finish)
+            del self._tasks[task]
+        request.reply(RESPONSE, response)
+        return True
 
-    def _finish(self, reply: Reply, task: asyncio.Task[bool]) -> None:
-        self._tasks.discard(task)
+    def _finish(self, task: asyncio.Task[bool]) -> None:
+        reply = self._tasks.pop(task)
         self._start_waiting()
         if task.cancelled():
             kind, payload = FAILED, encode_reason("the handler was cancelled")
