@@ -7,6 +7,7 @@ import pytest
 from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import ring_bits
+from rapid.overlay import steps
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
@@ -158,3 +159,40 @@ def test_hurry_proposes_nothing_without_a_routine_change():
     report(detector)
     detector.hurry()
     assert detector.propose() is None
+
+
+def test_a_hurried_update_needs_one_report_and_a_removal_still_needs_all():
+    detector = detector_after()
+    detector.add(Alert(None, UPDATE, Status.UPDATED, 1))
+    assert detector.propose() is None
+    detector.hurry()
+    report(detector, 1)
+    assert detector.propose() == Cut.of(updated=[UPDATE])
+
+
+def test_an_expired_update_blocks_no_proposal_and_a_later_write_joins_it():
+    detector = detector_after()
+    detector.add(Alert(None, UPDATE, Status.UPDATED, HALF))
+    detector.expire(*detector.unstable)
+    assert detector.propose() is None
+    detector.add_write(WRITE)
+    assert detector.propose() == Cut.of(writes=[WRITE])
+
+
+def test_a_member_whose_reports_are_withdrawn_is_not_failing_any_more():
+    detector = detector_after()
+    report(detector, ALL)
+    assert detector.failing == [SUBJECT.endpoint]
+    report(detector, ALL, revision=1)
+    assert (detector.failing, detector.propose()) == ([], None)
+
+
+def test_a_large_cut_is_built_in_steps_from_the_subjects_of_the_first(monkeypatch):
+    monkeypatch.setattr(steps, "STEP", 4)
+    detector, joiners = detector_after(), [named(number) for number in range(1000, 1020)]
+    for joiner in joiners[1:]:
+        detector.add(Alert(None, joiner, Status.UP, ALL))
+    assert (detector.propose_step(), detector.is_building) == (None, True)
+    detector.add(Alert(None, joiners[0], Status.UP, ALL))
+    assert detector.propose() == Cut.of((), joiners[1:])
+    assert detector.propose() == Cut.of((), joiners)
