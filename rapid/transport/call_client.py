@@ -94,7 +94,6 @@ class Link:
 
     def submit(self, call: Call) -> None:
         """Send a call, or fail it when too many are in flight."""
-        self.last_used = self._loop.time()
         with self._lock:
             budget = self._budgets.get(call.name) or Budget(CALLER_CALLS_LIMIT, CALLER_BYTES_LIMIT)
             if fits := budget.acquire(call.size):
@@ -208,6 +207,7 @@ class RemoteLink(Link):
         return call is not self._outbox.partial and super()._was_sent(call)
 
     def _send(self, call: Call) -> None:
+        self.last_used = self._loop.time()
         self._outbox.put(call)
 
     async def _run(self, not_before: float) -> None:

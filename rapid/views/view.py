@@ -146,6 +146,8 @@ class View:
         Raises:
             EndpointError: The address is not valid.
         """
+        if isinstance(endpoint, Endpoint) and (found := self._by_endpoint.get(endpoint)) is not None:
+            return found  # a member's address needs no check, which each call would pay for
         return self._by_endpoint.get(as_endpoint(endpoint))
 
     def since(self, before: View) -> ViewChange:
