@@ -41,7 +41,8 @@ OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/d
 	tests/protocol/clusters/test_leaving.py tests/protocol/recovery/test_merge.py tests/simulation/test_world.py \
 	tests/runtime/test_cluster.py tests/runtime/test_feed.py tests/runtime/test_loop_thread.py \
 	tests/transport/test_grpc_import.py tests/runtime/test_ordinary_end.py tests/test_blocking.py tests/test_log.py \
-	tests/transport/tls tests/cli/test_certs.py tests/test_values.py tests/views/test_view.py
+	tests/transport/tls tests/cli/test_certs.py tests/test_values.py tests/views/test_view.py \
+	tests/locking/test_locks.py
 
 # what of the extras comes with a group of pyproject.toml
 EXTRAS_bench := [bench]

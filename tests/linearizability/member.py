@@ -76,14 +76,12 @@ class UnderLocks:
         self.file, self.locks, self.limit = os.open(path, os.O_RDWR | os.O_CREAT), locks, limit
 
     async def call(self, shard: int, payload: bytes, timeout: float) -> bytes:  # noqa: ASYNC109 - as shards.call
-        async def swap(held: rapid.HeldLock) -> bytes:
-            previous = os.pread(self.file, self.SIZE, shard * self.SIZE).rstrip(b"\0")
-            await asyncio.sleep(random.uniform(0, 0.02))
-            os.pwrite(self.file, (payload or previous).ljust(self.SIZE, b"\0"), shard * self.SIZE)
-            return previous
-
         try:
-            return await self.locks.run(str(shard), swap, timeout=timeout, limit=self.limit)
+            async with self.locks.hold(str(shard), timeout=timeout, limit=self.limit):
+                previous = os.pread(self.file, self.SIZE, shard * self.SIZE).rstrip(b"\0")
+                await asyncio.sleep(random.uniform(0, 0.02))
+                os.pwrite(self.file, (payload or previous).ljust(self.SIZE, b"\0"), shard * self.SIZE)
+                return previous
         except rapid.WaitTimeout as error:
             raise rapid.NotExecuted(str(error)) from error
         except rapid.LeaseLost as error:

@@ -58,12 +58,11 @@ class Stage:
         ]
         return runs[-1] if runs else None
 
-    async def use(self, hold, body, *, checked=False, **options):
-        """Pause for each time of ``body`` under a lock, in ``locks.run`` or in an ``async with``."""
-        locks, network = self.blocks[hold.member], self.network
-
-        async def work(held):
-            hold.held = held
+    async def use(self, hold, body, **options):
+        """Pause for each time of ``body`` under a lock."""
+        network = self.network
+        hold.asked = network.now
+        async with self.blocks[hold.member].hold(hold.name, limit=hold.limit, **options) as hold.held:
             hold.began = hold.last_step = network.now
             try:
                 for seconds in body:
@@ -71,13 +70,6 @@ class Stage:
                     hold.last_step = network.now
             finally:
                 hold.ended = network.now
-
-        hold.asked = network.now
-        if checked:
-            await locks.run(hold.name, work, limit=hold.limit, **options)
-        else:
-            async with locks.hold(hold.name, limit=hold.limit, **options) as held:
-                await work(held)
 
     def request(self, member, name="x", *, limit=1, step=0.05, **options):
         hold = Hold(member, name, limit)

@@ -127,24 +127,21 @@ async def test_nested_locks_are_lost_with_one_error_and_leave_the_task_uncancell
 
 
 @virtual
-async def test_a_function_runs_under_a_lock_and_loses_it_with_one_error(network):
+async def test_a_body_whose_host_has_slept_takes_no_step_and_gets_one_error(network):
     stage = Stage(network)
     _, a, b = await stage.start(3)
 
-    async def read(held):
-        return held.name, held.valid
-
-    async def outlast(held):
-        network.suspend(a, sleep=True)
-        await asyncio.sleep(0.001)
-        pytest.fail("a step without the lock")
+    async def outlast():
+        async with stage.blocks[a].hold("x"):
+            network.suspend(a, sleep=True)
+            await asyncio.sleep(0.001)
+            pytest.fail("a step without the lock")
 
     async def lose():
         with pytest.raises(rapid.LeaseLost, match="'x' is lost"):
-            await stage.blocks[a].run("x", outlast)
+            await outlast()
         return asyncio.current_task().cancelling()
 
-    assert await stage.blocks[a].run("x", read) == ("x", True)
     losing = network.spawn(a, lose())
     await asyncio.sleep(0.1)
     await stage.acquire(b)
@@ -226,13 +223,14 @@ async def test_a_burst_is_granted_in_batches_and_leaves_no_garbage(network, monk
     _, a, _ = await stage.start(3)
     seen = []
 
-    async def note(held):
-        seen.append(weakref.ref(held))
+    async def note(name):
+        async with stage.blocks[a].hold(name) as held:
+            seen.append(weakref.ref(held))
 
     gc.disable()
     try:
         async with asyncio.timeout(0.1):
-            await asyncio.gather(*(stage.blocks[a].run(str(name), note) for name in range(20)))
+            await asyncio.gather(*(note(str(name)) for name in range(20)))
         await asyncio.sleep(2 * claims.PARK)
         assert [ref() for ref in seen] == [None] * 20
     finally:
@@ -243,7 +241,7 @@ async def test_a_burst_is_granted_in_batches_and_leaves_no_garbage(network, monk
 async def test_misuse_is_explained(network):
     member = await network.add()
     with pytest.raises(rapid.StateError, match="not entered"):
-        await rapid.locks(member).run("x", print)
+        await rapid.locks(member).hold("x").__aenter__()
     async with rapid.locks(member) as locks, rapid.locks(member, "other") as separate:
         for arguments in (
             {"name": 7},
@@ -253,7 +251,7 @@ async def test_misuse_is_explained(network):
             {"timeout": "soon"},
         ):
             with pytest.raises(rapid.SettingsError, match=f"^{next(iter(arguments))}"):
-                await locks.run(function=print, **{"name": "x"} | arguments)
+                await locks.hold(**{"name": "x"} | arguments).__aenter__()
         with pytest.raises(rapid.StateError, match="already in locks"):
             async with rapid.locks(member):
                 pass

@@ -9,7 +9,8 @@ import json
 import pytest
 
 import rapid
-from rapid.locking import block, claims, grantor, table
+from rapid.locking import claims, grantor, table
+from rapid.locking.guard import Guard
 from rapid.testing import VirtualNetwork
 from rapid.work.supervisor import Supervisor
 from tests.locking.stage import Stage
@@ -171,7 +172,7 @@ async def a_grant_arrives_after_a_removal_and_a_return(stage, patch):
 
 async def a_holder_is_suspended(stage, patch, sleep=False):
     _, a, b = await stage.start(3)
-    holder, waiter = await stage.acquire(b, step=0.001, checked=sleep), stage.request(a)
+    holder, waiter = await stage.acquire(b, step=0.001), stage.request(a)
     stage.network.suspend(b, sleep=sleep)
     await stage.granted(waiter)
     stage.network.partition(b)
@@ -385,9 +386,9 @@ RULES = {
     "session-return": (a_grant_arrives_after_a_removal_and_a_return, 2, TWO,
         plant(Claims, "follow", answer_any_session)),
     "stop-step": (the_host_of_a_holder_sleeps, 2, TWO,
-        plant(block, "Guarded", lambda _: lambda coroutine, lease: coroutine)),
+        plant(Guard, "_precede_step", lambda _: lambda *_: None)),
     "stop-suspended": (a_holder_is_suspended, 2, TWO,
-        plant(block._Guard, "_start_timer", then(lambda self, _: self._timer.cancel()))),
+        plant(Guard, "_precede_step", lambda _: lambda *_: None)),
     "stop-timer": (a_body_waits_while_its_lease_ends, 2, "not cancelled in time",
         plant(Claims, "_interrupt", lambda _: lambda self: None)),
     "absence": (a_block_ends_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),

@@ -34,8 +34,6 @@ class World(Stage):
         self.random, self.members, self.counts = network.random, [], Counter()
         self.is_busy, self.clients = True, {}
         self.is_durable = network.seed % 4 == 3
-        self.is_checked = network.seed % 3 == 0
-        """Whether the clients use ``locks.run``. Only then may their hosts sleep."""
         self.struck, self.events = set(), 0
 
     async def app(self, cluster):
@@ -64,7 +62,7 @@ class World(Stage):
             self.holds.append(hold)
             try:
                 async with asyncio.timeout(random.choice([None, None, None, 0.001, 0.02, 1])):
-                    await self.use(hold, body, timeout=patience, checked=self.is_checked)
+                    await self.use(hold, body, timeout=patience)
             except (TimeoutError, rapid.LeaseLost, rapid.StateError) as error:
                 self.counts[type(error).__name__] += 1
                 hold.error = error
@@ -94,8 +92,6 @@ class World(Stage):
             fault = "restart"  # a dead voter would keep its seat, and three of them the quorum
         if fault == "restart" and not self.is_durable:
             fault = "kill"  # a seed without a state file may found a second cluster
-        if fault == "sleep" and not self.is_checked:
-            fault = "suspend"
         self.counts[fault] += 1
         if fault in (*ENDS, "restart"):
             await self.replace(victim, fault, pause)
