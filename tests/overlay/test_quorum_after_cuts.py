@@ -7,7 +7,7 @@ import pytest
 from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.agreed_values import Value
-from rapid.overlay.amendments import has_departing_voter, with_quorum
+from rapid.overlay.amendments import has_departing_voter, with_quorum, with_voter
 from rapid.overlay.cut import Cut, Removal
 from tests.protocol.clusters.test_seats import cluster, voter, without
 
@@ -83,3 +83,13 @@ def test_only_a_release_removes_a_seat_and_only_when_all_members_know_releases(o
     view = cluster(A, B, *others, seats=[C])
     assert (view.problem(cut) is None) is applies
     assert (CutDetector(view, 9, 3).problem(Alert(A.endpoint, *alert, 1)) is None) is applies
+
+
+@pytest.mark.parametrize("successor", ["stays", "joins"])
+def test_the_promotion_of_a_successor_keeps_the_other_changes_of_the_cut(successor):
+    changed, writes = replace(WORKER, metadata={"a": "b"}), [Value("a", 1, b"1")]
+    before, field = (cluster(A, WORKER), "updated") if successor == "stays" else (cluster(A), "joined")
+    cut = Cut.of(leaves(A).removed, writes=writes, **{field: [changed]})
+    assert with_voter(before, cut) == Cut.of(
+        cut.removed, writes=writes, **{field: [replace(changed, votes=True)]}
+    )
