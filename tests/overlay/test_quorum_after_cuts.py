@@ -93,3 +93,16 @@ def test_the_promotion_of_a_successor_keeps_the_other_changes_of_the_cut(success
     assert with_voter(before, cut) == Cut.of(
         cut.removed, writes=writes, **{field: [replace(changed, votes=True)]}
     )
+
+
+def test_seats_vote_after_the_members_and_only_failed_voters_count_as_failed():
+    view = cluster(A, WORKER, seats=[B, C])
+    assert [view.voter_index(one.endpoint) for one in (A, B, C, D, WORKER)] == [0, 1, 2, None, None]
+    assert [view.votes(one.endpoint) for one in (C, D)] == [True, False]
+    assert [view.voters_failed(cut.removed) for cut in (without(A), leaves(A), without(WORKER))] == [1, 0, 0]
+
+
+def test_a_process_takes_part_as_a_member_or_on_its_seat_and_its_successor_does_not():
+    view, successor = cluster(A, seats=[B]), replace(A, node_id=D.node_id)
+    assert [view.takes_part(one) for one in (A, B, C, successor)] == [True, True, False, False]
+    assert cluster(A, B).absent_from(view) == [B.endpoint]
