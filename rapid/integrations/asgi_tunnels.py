@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import copy_context
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from rapid.errors import CallError, NotExecuted, Overloaded, ServiceAbsent
@@ -93,6 +94,15 @@ class Tunnel:
             self._consumed = 0
         return data
 
+    @property
+    def is_known(self) -> bool:
+        """Whether the peer has opened its end, too."""
+        return bool(self._sent or self._received)
+
+    def ping(self) -> None:
+        """Send a frame without effect, to learn whether the peer still has the tunnel."""
+        self._put(_CREDIT, _ID.pack(0))
+
     def close(self, reason: bytes = BROKEN) -> None:
         """End the tunnel, and tell the peer after the messages so far. Idempotent."""
         if self.reason is None:
@@ -155,6 +165,11 @@ class _Link:
                 break
             batch.append(frame)
         return batch
+
+    def ping(self, count: int) -> None:
+        """Ping so many tunnels, the oldest first."""
+        for tunnel in islice((one for one in self.tunnels.values() if one.is_known), count):
+            tunnel.ping()
 
     def give_up(self) -> None:
         """Break all tunnels, and keep only the frames that tell the peer so."""
@@ -231,7 +246,7 @@ class Tunnels:
         return b"".join(map(_ID.pack, unknown))
 
     async def _run(self, link: _Link) -> None:
-        answered_at = self._loop.time()
+        answered_at = pinged_at = self._loop.time()
         try:
             while link.tunnels or link.frames:
                 if not link.frames:
@@ -241,6 +256,10 @@ class Tunnels:
                             await link.filled.wait()
                 if self._client.closed or self._client.view is None or link.peer not in self._client.view:
                     return
+                if self._loop.time() >= pinged_at + HEARTBEAT:
+                    # a peer that saw this member removed has forgotten all tunnels, so the oldest one tells
+                    pinged_at = self._loop.time()
+                    link.ping(1)
                 try:
                     await self._send(link)
                     answered_at = self._loop.time()
@@ -267,6 +286,8 @@ class Tunnels:
             tunnel_id, _, kind, _ = _FRAME.unpack_from(link.frames.popleft())
             if kind == _END:
                 link.ending.discard(tunnel_id)
-        for (tunnel_id,) in _ID.iter_unpack(unknown):
-            if (tunnel := link.tunnels.get(tunnel_id)) is not None:
-                tunnel.end(BROKEN)
+        forgotten = [link.tunnels[one] for (one,) in _ID.iter_unpack(unknown) if one in link.tunnels]
+        for tunnel in forgotten:
+            tunnel.end(BROKEN)
+        if forgotten:  # the others may be, too
+            link.ping(len(link.tunnels))

@@ -7,6 +7,8 @@ import asyncio
 import itertools
 from contextlib import suppress
 
+import pytest
+
 import rapid
 from rapid.integrations.asgi import ShardMiddleware
 from rapid.testing import virtual
@@ -133,3 +135,22 @@ async def test_a_forwarded_websocket_is_whole_until_it_is_closed(network):
     for connection, owner in world.handlers.items():
         if connection < before and owner in network.members:
             assert world.clients.get(connection) in network.members, "a handler has outlived its client"
+
+
+@pytest.mark.parametrize("durable", [False, True])
+@virtual(seeds=3)
+async def test_silent_clients_are_closed_when_the_owner_has_evicted_their_server_meanwhile(network, durable):
+    world, closed = World(network), []
+
+    async def listen(up, down, who):
+        if (await down.get())["type"] == "websocket.accept":
+            world.echoed[who] = network.now
+            closed.append((who, (await down.get())["code"]))
+
+    world.talk = listen
+    victim, other, *_ = await network.start(4, app=world.serve, durable=durable)
+    await network.until(lambda: len(world.echoed) == 12, 30)
+    network.partition(victim)
+    await network.until(lambda: victim.endpoint not in other.view, 30)
+    network.heal()
+    await network.until(lambda: all(((victim, room), 1012) in closed for room in "abc"), 15)
