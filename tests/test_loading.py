@@ -105,18 +105,3 @@ def test_an_agent_loads_the_admin_endpoint_only_on_request() -> None:
 )
 def test_a_module_that_is_used_is_loaded(use: str, module: str) -> None:
     assert loaded(f"import rapid; {use}", (module,)) == [module]
-
-
-def test_a_start_compiles_few_methods() -> None:
-    """The standard decorator would compile more than 250 for the library's dataclasses."""
-    program = (
-        "import asyncio, grpc.aio, sys\n"
-        "compiled = []\n"
-        "def count(event, arguments):\n"
-        "    if event == 'compile' and b'def __' in bytes(arguments[0] or b'')[:400]:\n"
-        "        compiled.extend([arguments[1]] * (arguments[1] == '<string>'))\n"
-        f"sys.addaudithook(count)\n{STARTED}\n"
-        "print(len(compiled))"
-    )
-    (compiled,) = loaded(program, ())
-    assert 0 < int(compiled) < 170

@@ -29,7 +29,7 @@ CASES = [
     ("analysis", "matplotlib", (*STUDY, "--plot", "a.svg")),
     ("analysis", "networkx", ANALYSE),
     ("analysis", "scipy", ANALYSE),
-    ("bench", "matplotlib", ("-c", "from rapid.bench.plots import _figure; _figure(1, 1)")),
+    ("bench", "matplotlib", ("-c", "from rapid.bench.plots import create_figure; create_figure(1, 1)")),
     ("cron", "cronsim", CRON),
     ("dns", "dns", SRV),
     ("dns", "dns", (*AGENT, "--seed-srv", "_rapid._tcp.example.org")),

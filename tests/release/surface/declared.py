@@ -82,7 +82,11 @@ def log_events(package=None):
         }
         for node in ast.walk(tree):
             match node:
-                case ast.Call(func=ast.Attribute(value=ast.Name(id="log"), attr=level), args=[*_, last]):
+                case ast.Call(
+                    func=ast.Attribute(value=ast.Name(id="log"), attr=level)
+                    | ast.Attribute(attr="_report_limited" as level),
+                    args=[*_, last],
+                ):
                     event = constants.get(last.id) if isinstance(last, ast.Name) else last
                     if level in _LEVELS and isinstance(event, ast.Constant):
                         fields = {keyword.arg for keyword in node.keywords} - {"exc_info", None}
@@ -90,7 +94,7 @@ def log_events(package=None):
     return found
 
 
-_LEVELS = {"debug", "info", "warning", "error", "exception", "report"}
+_LEVELS = {"debug", "info", "warning", "error", "exception", "report", "_report_limited"}
 KINDS: dict[str, Callable[[], set[str]]] = {
     "checkout": checkout,
     "commands": commands,
