@@ -208,7 +208,9 @@ class Epoch:
 
     def on_leased(self, now: float) -> None:
         """Record that a majority has granted this member a lease, perhaps through another member."""
-        if not self.votes:
+        if self.votes:
+            self._quorum_check.leased()
+        else:
             self._quorum_check.confirm(now)
 
     # -- this member's own alerts

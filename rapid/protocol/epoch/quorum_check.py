@@ -38,6 +38,8 @@ class QuorumCheck:
         self._doubted_at = -inf
         self._doubters: set[Endpoint] = set()
         """The peers whose last answer said that they have no quorum."""
+        self._was_leased = False
+        """Whether a majority has granted this voter a lease since the last look."""
         self._proposed_at = inf
         self._look_at = inf
         self._probe_at = inf
@@ -157,6 +159,10 @@ class QuorumCheck:
             self._look_at = self._continue_check(now)
             self._reschedule()
 
+    def leased(self) -> None:
+        """Count a voter's lease as an answer. After a repair, its old reports may keep it from asking."""
+        self._was_leased = self._look_at < inf
+
     def classic_round(self, now: float) -> None:
         """Start the random sync, because a classic round suggests that members lack gossip entries."""
         self._sync.begin(now)
@@ -195,7 +201,7 @@ class QuorumCheck:
     def look(self, now: float) -> None:
         """Update ``lost``, if it is time to."""
         if now >= self._look_at:
-            self._look_at = self._update(now)
+            self._look_at, self._was_leased = self._update(now), False
             self._reschedule()
 
     def _update(self, now: float) -> float:
@@ -208,7 +214,7 @@ class QuorumCheck:
             self.lost = True
             return inf  # only the decision restores it
         if not self.lost:
-            self.lost = self._sync.silence
+            self.lost = self._sync.silence and not self._was_leased
             self._sync.forget()
         elif self._proposed_at == inf and (majority := self._sync.majority) is not None:
             self.lost = not majority

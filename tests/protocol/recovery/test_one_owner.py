@@ -264,3 +264,16 @@ def test_a_cluster_stops_when_one_member_hears_of_a_higher_one():
     world.crash(others)
     world.run(2.0)
     assert world.run_until(service.works, 6.0), "it resumes when the other cluster is gone"
+
+
+@pytest.mark.parametrize("seconds", [13.0, 13.5, 14.0, 14.5])
+def test_voters_that_get_leases_again_after_a_partition_do_not_lose_their_quorum_afterwards(seconds):
+    service = Service(0, 3, seeds=3)
+    world, members = service.begin()
+    world.partition([[member] for member in members])
+    world.run(seconds)
+    world.heal()
+    assert world.run_until(service.works, 30.0)
+    losses = world.stats()["QuorumLost"]
+    world.run(12.0)
+    assert world.stats()["QuorumLost"] == losses
