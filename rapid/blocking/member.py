@@ -41,7 +41,7 @@ Result = TypeVar("Result")
 class Cluster:
     """Membership of one cluster, for one process life, used by any number of threads.
 
-    It takes the arguments of :class:`rapid.Cluster` and does what that does, but its calls block until they
+    It has the arguments and the behaviour of :class:`rapid.Cluster`, but its calls block until they
     are done; Ctrl-C interrupts them. ``health_check`` and a function that gives ``seeds`` are async
     functions all the same: they run on the library's thread.
 

@@ -2,8 +2,8 @@
 
 A timer would come too late after a host has slept, or for a step that is already due. The task is the
 application's, so its coroutine cannot be wrapped as that of exclusive work is. A callback is kept ahead of
-each step instead. Only private attributes of asyncio allow that, so the tests of this module run under each
-supported Python.
+each step instead. Only private attributes of asyncio allow that, so `make other-python` repeats the tests of
+locks under a newer Python.
 """
 
 from __future__ import annotations
