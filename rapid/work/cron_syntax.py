@@ -18,7 +18,7 @@ ALIASES = {
     "@annually": "0 0 1 1 *",
 }
 _DAYS = "sunday monday tuesday wednesday thursday friday saturday".split()  # noqa: SIM905 - one line
-_MONTHS = "january february march april may june july august september october november december".split()  # noqa: SIM905
+_MONTHS = "january february march april may june july august september october november december".split()  # noqa: SIM905 - one line
 _SPANS = {"minute": 60, "hour": 24, "day": 31, "month": 12, "weekday": 7}
 _FIELD = r"[\d*?,/#lw-]+|(?:[\d*,/#-]|sun|mon|tue|wed|thu|fri|sat)+"
 

@@ -106,7 +106,7 @@ def plant_early_save(registers: InMemory) -> None:
 
 def plant_resend() -> None:
     """Make the library believe that a broken connection has delivered nothing, so that it repeats calls."""
-    call_client.RemoteLink._was_sent = lambda self, call: False  # type: ignore[method-assign]
+    call_client.RemoteLink._was_sent = lambda self, call: False  # type: ignore[method-assign]  # the planted bug
 
 
 async def call_for_ever(block: Any, client: int, history: int, stop: asyncio.Event) -> None:

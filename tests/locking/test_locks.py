@@ -190,7 +190,7 @@ async def test_locks_that_are_stuck_are_logged(network, caplog, monkeypatch):
     stage = Stage(network)
     _, a, b = await stage.start(3)
     silent.append(a.lease_client)
-    with pytest.raises(rapid.LeaseLost):  # noqa: PT012
+    with pytest.raises(rapid.LeaseLost):  # noqa: PT012 - raised at the exit
         async with stage.blocks[b].hold("x"):
             stage.exits[b].set()
             with pytest.raises(asyncio.CancelledError):

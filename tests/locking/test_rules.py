@@ -124,7 +124,7 @@ async def an_evicted_holder_returns_with_its_node_id(stage, patch):
     before, seen = b.node_id, []
 
     async def ignore_the_loss():
-        with pytest.raises(rapid.LeaseLost):  # noqa: PT012
+        with pytest.raises(rapid.LeaseLost):  # noqa: PT012 - raised at the exit
             async with stage.blocks[b].hold("x") as held:
                 seen.append(held)
                 with pytest.raises(asyncio.CancelledError):
@@ -200,7 +200,7 @@ async def a_block_ends_under_a_slow_holder(stage, patch, leaves=False):
     working = []
 
     async def clean_up_slowly():
-        with pytest.raises(rapid.LeaseLost, match="leaves" if leaves else "has ended"):  # noqa: PT012
+        with pytest.raises(rapid.LeaseLost, match="leaves" if leaves else "has ended"):  # noqa: PT012 - raised at the exit
             async with stage.blocks[b].hold("x"):
                 working.append(b)
                 try:

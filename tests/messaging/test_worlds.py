@@ -202,6 +202,6 @@ def hide(words):
 )
 def test_a_planted_bug_is_found(plant, faults, monkeypatch):
     plant(monkeypatch)
-    with pytest.raises(AssertionError, match="silent gap|out of order"):  # noqa: PT012
+    with pytest.raises(AssertionError, match="silent gap|out of order"):  # noqa: PT012 - any seed may fail
         for seed in range(40):
             VirtualNetwork(seed=seed).run(lambda network: World(network, faults).run())
