@@ -25,6 +25,7 @@ from rapid.transport.call_frames import (
     Inbox,
     Message,
     Outbox,
+    Payload,
 )
 from rapid.transport.call_service import Budget, Service
 from rapid.transport.grpc_import import grpc
@@ -63,10 +64,10 @@ class Call(Message):
         super().__init__(REQUEST, call_id, payload, name, max_wait)
         self.to = to
         self.mailbox = mailbox
-        self.future: asyncio.Future[bytes | CallError] = mailbox.loop.create_future()
+        self.future: asyncio.Future[Payload | CallError] = mailbox.loop.create_future()
         self.link: Link | None = None
 
-    def settle(self, outcome: bytes | CallError) -> None:
+    def settle(self, outcome: Payload | CallError) -> None:
         """Wake the caller, unless it has stopped waiting. Thread-safe."""
         if not self.mailbox.is_here:
             self.mailbox.post(self.settle, outcome)
@@ -129,13 +130,13 @@ class Link:
     def _send(self, call: Call) -> None:
         raise NotImplementedError
 
-    def _complete(self, call_id: int, kind: int, payload: bytes) -> None:
+    def _complete(self, call_id: int, kind: int, payload: Payload) -> None:
         if (call := self.forget(call_id)) is None:
             return
         if kind == RESPONSE:
             call.settle(payload)
         else:
-            call.settle(call.error(_ERRORS[kind], payload.decode(errors="replace")))
+            call.settle(call.error(_ERRORS[kind], str(payload, errors="replace")))
 
 
 class LocalLink(Link):
@@ -265,13 +266,18 @@ class RemoteLink(Link):
                 self.end("it does not read its requests")
 
     async def _read(self, stream: Any) -> None:
-        while (frame := await stream.read()) is not grpc.aio.EOF:
-            for kind, call_id, payload in self._inbox.unpack(frame):
-                if kind == CLOSE:
-                    self.end("it closed the connection first", sent=NotExecuted)
-                    return
-                is_absent = kind == REFUSED and not self._is_extended and payload.startswith(ABSENT_IN_0_2)
-                self._complete(call_id, ABSENT if is_absent else kind, payload)
+        while not self.ended and (frame := await stream.read()) is not grpc.aio.EOF:
+            self._receive(frame)
+            del frame  # the next one may be long in coming
+
+    def _receive(self, frame: bytes) -> None:
+        for kind, call_id, payload in self._inbox.unpack(frame):
+            if kind == CLOSE:
+                self.end("it closed the connection first", sent=NotExecuted)
+                return
+            is_old_refusal = kind == REFUSED and not self._is_extended
+            is_absent = is_old_refusal and bytes(payload).startswith(ABSENT_IN_0_2)
+            self._complete(call_id, ABSENT if is_absent else kind, payload)
 
     def _admit(self, kind: int, call_id: int, name: bytes, size: int, max_wait: float) -> bool:
         if kind not in (RESPONSE, CLOSE) and kind not in _ERRORS:

@@ -60,6 +60,9 @@ ABSENT = 8
 NOTICE = 9
 """A request that gets no reply, not even a refusal."""
 
+Payload = bytes | memoryview
+"""A payload that has arrived. One that fills most of its frame is a view of it, which saves a copy."""
+
 _HEADER = struct.Struct("<BQfHII")
 
 
@@ -220,7 +223,7 @@ class Inbox:
         self._kind = self._id = self._missing = 0
         self._pieces: list[bytes] | None = None
 
-    def unpack(self, frame: bytes) -> Iterator[tuple[int, int, bytes]]:
+    def unpack(self, frame: bytes) -> Iterator[tuple[int, int, Payload]]:
         """Yield the kind, the call id and the payload of each admitted message that this frame completes.
 
         Raises :class:`WireError` when the frame is malformed.
@@ -240,7 +243,9 @@ class Inbox:
                     yield self._kind, call_id, payload
             elif piece_size == size:
                 if self._admit(kind, call_id, frame[name_at:piece_at], size, max_wait):
-                    yield kind, call_id, frame[piece_at:at]
+                    # a view keeps the whole frame in memory, while the limits count only the payload
+                    fills_frame = size > SMALL_PAYLOAD and len(frame) - size < size // 8
+                    yield kind, call_id, (memoryview(frame) if fills_frame else frame)[piece_at:at]
             elif self._missing:
                 raise WireError("call")
             else:

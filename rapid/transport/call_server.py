@@ -194,6 +194,7 @@ class CallerStream:
                 # the stream stays open while it closes: a reset could discard the last replies
                 if not self.closing:
                     self._receive(frame)
+                del frame  # the next one may be long in coming
         except WireError:
             self._server.transport.stats["malformed:call"] += 1
         except ENDED:

@@ -21,6 +21,7 @@ from rapid.transport.call_frames import (
     REFUSED,
     RESPONSE,
     SMALL_PAYLOAD,
+    Payload,
 )
 from rapid.transport.mailbox import Mailbox
 
@@ -37,6 +38,7 @@ REASON_LIMIT = 1000
 """The most characters in the reason for a failed call."""
 
 Handler = Callable[[Endpoint, bytes], Coroutine[Any, Any, bytes]]
+ViewHandler = Callable[[Endpoint, Payload], Coroutine[Any, Any, bytes]]
 Reply = Callable[[int, bytes], object]
 """Receives the kind and the payload of a call's reply, on any thread."""
 
@@ -72,7 +74,7 @@ class Budget:
 
 class _Request(NamedTuple):
     sender: Endpoint
-    payload: bytes
+    payload: Payload
     deadline: float
     """Until when its handler may start."""
     reply: Reply
@@ -86,7 +88,9 @@ class Service:
     called on the library's thread for each response that exceeds the limit all the same.
     """
 
-    def __init__(self, name: str, handler: Handler, library: Mailbox, dropped: Callable[[], object]) -> None:
+    def __init__(
+        self, name: str, handler: ViewHandler, library: Mailbox, dropped: Callable[[], object]
+    ) -> None:
         self.name = name
         self.budget = Budget(RECEIVER_CALLS_LIMIT, RECEIVER_BYTES_LIMIT)
         self._lock = threading.Lock()
@@ -113,7 +117,7 @@ class Service:
         with self._lock:
             return self.budget.acquire(size)
 
-    def dispatch(self, sender: Endpoint, payload: bytes, max_wait: float, reply: Reply) -> None:
+    def dispatch(self, sender: Endpoint, payload: Payload, max_wait: float, reply: Reply) -> None:
         """Run the handler for an admitted request, and call ``reply`` once with the outcome. Thread-safe.
 
         The request is refused when the handler cannot start within ``max_wait`` seconds.

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, StateError
 from rapid.overlay.member import Endpoint, Member
 from rapid.transport.call_client import RECONNECT_PAUSE, Call, Link, LocalLink, RemoteLink
-from rapid.transport.call_frames import NAME_LIMIT, NOTICE, PAYLOAD_LIMIT, Message
+from rapid.transport.call_frames import NAME_LIMIT, NOTICE, PAYLOAD_LIMIT, Message, Payload
 from rapid.transport.call_server import CallServer
-from rapid.transport.call_service import Handler, Service
+from rapid.transport.call_service import Handler, Service, ViewHandler
 from rapid.transport.mailbox import Mailbox
 
 if TYPE_CHECKING:
@@ -76,6 +76,10 @@ class Calls:
         Raises:
             StateError: This member already offers the service.
         """
+        return self.serve_uncopied(service, lambda sender, payload: handler(sender, bytes(payload)))
+
+    def serve_uncopied(self, service: str, handler: ViewHandler) -> Callable[[], None]:
+        """Like :meth:`serve`, for a handler that copies a part of a large payload itself."""
         name, services = _encode_name(service), self._server.services
         added = Service(service, handler, self._library, self._count_dropped)
         if services.setdefault(name, added) is not added:
@@ -106,6 +110,16 @@ class Calls:
             OutcomeUnknown: The handler may have run.
             ValueError: The payload exceeds ``PAYLOAD_LIMIT``.
         """
+        return bytes(await self.request_uncopied(to, service, payload, timeout))
+
+    async def request_uncopied(
+        self,
+        to: Endpoint,
+        service: str,
+        payload: bytes,
+        timeout: float | None = None,  # noqa: ASYNC109 - as above
+    ) -> Payload:
+        """Like :meth:`request`, for a caller that copies a part of a large response itself."""
         if not isinstance(payload, bytes):
             raise TypeError(f"expected bytes as the payload, not {type(payload).__name__}")
         if len(payload) > PAYLOAD_LIMIT:

@@ -16,6 +16,7 @@ from rapid.work.reporter import explain_no_owner
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint, Member
+    from rapid.transport.call_frames import Payload
     from rapid.work.state import BlockState
 
 SIZE_LIMIT = 64 * 1024 * 1024
@@ -56,11 +57,11 @@ class Request(NamedTuple):
         return b"".join((_REQUEST.pack(version, self.hold, len(self.name)), self.name, self.payload))
 
     @classmethod
-    def decode(cls, data: bytes) -> Request:
+    def decode(cls, data: Payload) -> Request:
         flagged, hold, length = _REQUEST.unpack_from(data)
         version, start = flagged & ~(_NESTED | _DRAINS), _REQUEST.size + length
         origin = Origin(version, bool(flagged & _DRAINS)) if flagged & _NESTED else None
-        return cls(data[_REQUEST.size : start], copy_from(data, start), version, hold, origin)
+        return cls(bytes(data[_REQUEST.size : start]), copy_from(data, start), version, hold, origin)
 
 
 class UnknownItem(NotExecuted, PlacementError):
@@ -115,7 +116,7 @@ async def _send(
     """Return the handler's response, or the reason why it has not run."""
     timeout = None if deadline == inf else deadline - clock()
     try:
-        response = await block.member.calls.request(to, service, request.encode(), timeout)
+        response = await block.member.calls.request_uncopied(to, service, request.encode(), timeout)
     except Overloaded:
         raise
     except NotExecuted as error:
@@ -123,7 +124,7 @@ async def _send(
     if response[:1] == RESULT:
         return copy_from(response, 1)
     if response[:1] == RAISED:
-        raise HandlerError(f"the handler of {item!r} on {to} raised {response[1:].decode(errors='replace')}")
+        raise HandlerError(f"the handler of {item!r} on {to} raised {str(response[1:], errors='replace')}")
     return f"it is moving, or {to} is not ready to serve it"
 
 
@@ -149,10 +150,10 @@ def _explain(block: BlockState[Key], item: Key, reason: str) -> NotExecuted:
     return NotExecuted(f"{message}: {reason or explain_no_owner(block.job, view)}")
 
 
-def copy_from(data: bytes, start: int) -> bytes:
+def copy_from(data: Payload, start: int) -> bytes:
     """Return ``data[start:]``. One slice of many megabytes would hold the GIL and delay the lease."""
     if len(data) <= 4 * COPY_STEP:
-        return data[start:]
+        return bytes(data[start:])
     return b"".join([data[at : at + COPY_STEP] for at in range(start, len(data), COPY_STEP)])
 
 

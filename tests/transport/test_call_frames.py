@@ -52,6 +52,18 @@ def test_each_message_arrives_once_and_close_comes_last(sizes: list[tuple[int, i
     assert last == (CLOSE, 0, b"")
 
 
+@pytest.mark.parametrize(
+    ("sizes", "views"), [([60_000], 1), ([10, 60_000], 1), ([30_000] * 2, 0), ([100], 0)]
+)
+def test_only_a_payload_that_fills_its_frame_keeps_that_frame_in_memory(sizes: list[int], views: int) -> None:
+    outbox = Outbox(FRAME_LIMIT)
+    for call_id, size in enumerate(sizes):
+        outbox.put(Message(REQUEST, call_id, bytes(size)))
+    payloads = [payload for *_, payload in transfer(outbox)]
+    assert payloads == [bytes(size) for size in sizes]
+    assert sum(isinstance(payload, memoryview) for payload in payloads) == views
+
+
 def test_the_format_is_fixed() -> None:
     outbox = Outbox(FRAME_LIMIT)
     outbox.put(Message(REQUEST, 7, b"hi", b"s", 2.0))

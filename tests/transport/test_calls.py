@@ -7,6 +7,7 @@ import gc
 import os
 import threading
 import time
+import tracemalloc
 from collections import Counter
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import suppress
@@ -113,6 +114,22 @@ async def test_requests_of_all_sizes_get_their_own_responses(group: Group) -> No
         assert await asyncio.gather(*(a.call(to, payload) for payload in payloads)) == payloads
         assert sorted(to.handled) == sorted(payloads)
         assert to.held == (0, 0)
+
+
+async def test_a_payload_that_fills_a_frame_arrives_as_bytes(group: Group) -> None:
+    a, b = await group.add(), await group.add()
+    assert (type(await a.call(b, bytes(1_000_000))), type(b.handled[0])) == (bytes, bytes)
+
+
+async def test_an_idle_link_does_not_keep_its_last_response(group: Group) -> None:
+    a, b = await group.add(), await group.add()
+    tracemalloc.start()
+    try:
+        await a.call(b, bytes(8_000_000))
+        b.handled.clear()
+        await until(lambda: tracemalloc.get_traced_memory()[0] < 2_000_000, "the payloads to be freed")
+    finally:
+        tracemalloc.stop()
 
 
 async def test_the_handler_learns_the_sender_and_runs_on_its_own_loop(group: Group) -> None:

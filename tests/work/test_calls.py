@@ -115,11 +115,16 @@ def test_a_blocking_singleton_takes_calls_and_hands_off_its_state():
         second.__exit__(None, None, None)
 
 
+@pytest.mark.parametrize("size", [1_000_000, 5_000_001])
 @in_virtual_time
-async def test_a_large_payload_arrives_unchanged(lab):
+async def test_a_large_payload_arrives_unchanged_as_bytes(lab, size):
     async def echo(payload, token):
+        assert type(payload) is bytes
         return payload
 
-    block = await lab.enter(rapid.singleton(await lab.network.add(), exclusive=True, handle=echo))
-    payload = lab.network.random.randbytes(5_000_001)
-    assert await block.call(payload) == payload
+    owner = await lab.enter(rapid.singleton(await lab.network.add(), exclusive=True, handle=echo))
+    caller = await lab.enter(rapid.singleton(await lab.network.add(), exclusive=True))
+    payload = lab.network.random.randbytes(size)
+    for block in (owner, caller):
+        response = await block.call(payload)
+        assert (type(response), response) == (bytes, payload)

@@ -68,7 +68,7 @@ def last_calls_are_cancelled(plant):
 
 
 def an_unknown_outcome_counts_as_a_refusal(plant):
-    real = Calls.request
+    real = Calls.request_uncopied
 
     async def request(*arguments):
         try:
@@ -76,7 +76,7 @@ def an_unknown_outcome_counts_as_a_refusal(plant):
         except rapid.OutcomeUnknown as error:
             raise rapid.NotExecuted(str(error)) from None
 
-    plant.setattr(Calls, "request", request)
+    plant.setattr(Calls, "request_uncopied", request)
 
 
 def failover_takes_two_leases(plant):
