@@ -1,27 +1,15 @@
-"""How `make mutants` judges the results of mutmut."""
+"""How `make mutants` judges its results."""
 
 from __future__ import annotations
 
 import ast
 import tomllib
-from collections import Counter
 from pathlib import Path
 
 import pytest
 
-from .run import (
-    HERE,
-    ROOT,
-    Known,
-    Mutant,
-    Result,
-    Scope,
-    changed_lines,
-    function_of,
-    problems,
-    read_known,
-    score,
-)
+from .mutants import Mutant
+from .run import HERE, ROOT, Known, Result, Scope, problems, read_known, score
 
 MODULE = "rapid/overlay/some.py"
 ONE, TWO = (Mutant(MODULE, "Class.method", f"a < {number}", f"a <= {number}") for number in (1, 2))
@@ -29,8 +17,7 @@ LEAST = {"rapid/overlay": 90}
 
 
 def result(killed: int, *survivors: Mutant, module: str = MODULE, unlisted: int = 0) -> Result:
-    outcomes = Counter(killed=killed - 1, timeout=1, survived=len(survivors))
-    return Result(Scope(module, (), unlisted=unlisted), outcomes, list(survivors))
+    return Result(Scope(module, (), unlisted=unlisted), killed, survivors)
 
 
 def known(equivalent: tuple[Mutant, ...] = (), left_open: tuple[Mutant, ...] = ()) -> Known:
@@ -75,13 +62,6 @@ def test_an_entry_names_a_mutant_once_and_says_why() -> None:
         read_known(entry.format(kind="equivalent"))
     with pytest.raises(ValueError, match="listed twice"):
         read_known(entry.format(kind="open") + why + entry.format(kind="equivalent") + why)
-
-
-def test_a_mutant_is_named_by_its_function_and_the_lines_that_it_changes() -> None:
-    diff = "--- a.py\n+++ a.py\n@@ -1,3 +1,3 @@\n def f(self):\n-    return a < 1\n+    return a <= 1\n"
-    assert changed_lines(diff) == ("return a < 1", "return a <= 1")
-    assert function_of("rapid.a.xǁClassǁmethod__mutmut_12") == "Class.method"
-    assert function_of("rapid.a.x_function__mutmut_1") == "function"
 
 
 def test_every_listed_module_and_test_file_exists() -> None:
