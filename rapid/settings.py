@@ -58,18 +58,17 @@ class Settings:
     changes into one view and delays each of them. A crowd of joiners is awaited for up to three times as
     long, and longer when they are thousands."""
     batch_max_delay: float = 0.5
-    """Seconds that an alert is held back at most, however many follow it. A longer delay puts more changes
-    into one view. A crowd of joiners is held at least three times as long, so that a whole cluster joins at
-    once."""
+    """The most seconds for which an alert waits for further ones. A longer delay puts more changes into one
+    view. A crowd of joiners may wait three times as long or more, so that a whole cluster joins at once."""
     join_idle_window: float = 0.02
     """Seconds that replace ``batch_idle_window`` for a single joiner. A longer window delays the joiner and
     lets others join with it."""
     gossip_interval: float = 0.05
-    """Seconds between two gossip batches to the same neighbours in a large cluster, at least. A longer
+    """The least seconds between two gossip batches to the same neighbours in a large cluster. A longer
     interval saves messages and delays agreement."""
     full_mesh_limit: int = 21
-    """Members up to which each one gossips with all others; in a larger cluster it does so with its subjects
-    on the rings. A higher limit makes agreement faster and costs more messages."""
+    """The largest cluster in which each member gossips with all others. In a larger one it gossips only with
+    its subjects on the rings. A higher limit makes agreement faster and costs more messages."""
     fast_round_timeout: float = 1.0
     """Seconds that a fast round may take before a classic round starts. A longer timeout avoids needless
     classic rounds on slow networks and delays agreement when many members have failed."""
@@ -80,9 +79,9 @@ class Settings:
     """Seconds that a subject may stay between ``l`` and ``h`` reports before its other observers report it
     too, or object in a noisy network. A shorter timeout settles such a subject sooner, on less evidence."""
     report_lifetime: float = 60.0
-    """Seconds that the report of a failure stands at most while the failure detector no longer confirms it,
-    unless the subject is about to be removed. Three answers in a row end it sooner, so this matters only for
-    a subject that keeps missing single probes. It must be at least three times ``reinforcement_timeout``."""
+    """Seconds after which an observer withdraws a report that its failure detector no longer confirms, unless
+    the subject is about to be removed. Three answers in a row withdraw it sooner, so this matters only for a
+    subject that keeps missing single probes. It must be at least three times ``reinforcement_timeout``."""
     quorum_timeout: float = 10.0
     """Seconds without agreement on a proposed change after which the member reports a lost quorum. It also
     does so when most of its subjects have been silent for as long, unless enough others answer. A shorter
@@ -96,15 +95,14 @@ class Settings:
     ``join_attempt_timeout``. A longer pause spares the seeds and delays the joiner."""
     join_timeout: float = 30.0
     """Seconds that a process tries to join before it gives up, ``inf`` for no limit. It also limits each
-    attempt of a member to join a larger cluster. It begins anew while a crowd of joiners at the seed grows.
+    attempt of a member to join a larger cluster. The time restarts while the seed's crowd of joiners grows.
     Raise it where seeds may start late."""
     join_warning: float = 10.0
-    """Seconds without a cluster, at the start or after an eviction, until a warning says what is waited for.
-    It is repeated after twice as long each time, up to 64 times as long. A longer time gives fewer
-    warnings."""
+    """Seconds without a cluster, at the start or after an eviction, before a warning names what the process
+    waits for. The warning is repeated at intervals that double, up to 64 times this value."""
     rejoin_timeout: float = inf
     """Seconds that an evicted process tries to join again before it is closed; ``inf`` for no limit. Lower it
-    where a supervisor starts the process anew."""
+    where a supervisor restarts the process."""
     bootstrap_delay: float = 0.5
     """Seconds that the first seed looks for an existing cluster at the other seeds before it forms one. A
     longer delay makes two clusters less likely and the first start slower."""
@@ -113,13 +111,13 @@ class Settings:
     work runs, some members look every one or two ``probe_interval`` instead. A member that has joined less
     than four intervals ago still moves to a cluster that outranks its own."""
     leave_timeout: float = 5.0
-    """Seconds that leaving may take until the others have agreed on it, and before that the end of a
-    singleton. A longer timeout makes it less likely that the others have to detect a failure instead, and
-    delays the end of the process. A hand-off of exclusive work has its ``handoff_timeout`` on top."""
+    """Seconds that a leaving member waits for its singletons to end, and then for the others to agree. A
+    longer timeout makes it less likely that they have to detect a failure instead, and delays the end of the
+    process. A hand-off of exclusive work adds its ``handoff_timeout``."""
     exit_timeout: float = 2.0
-    """Seconds that leaving may take when somebody waits for the end. That is so when the process ends with a
-    member in it, when a block is ended by a cancellation, Ctrl-C or SystemExit, and after a start that
-    failed. A shorter timeout ends the process sooner, and the others may have to detect a failure."""
+    """Seconds that leaving may take when the process is in a hurry: when it exits while it is still a member,
+    when a cancellation, Ctrl-C or SystemExit ends the block, and after a failed start. A shorter timeout ends
+    the process sooner, and the others may have to detect a failure."""
     lease: float = 2.0
     """Seconds for which a member may go on with exclusive work without hearing from a majority. When it
     fails, the next owner begins this much after its removal. A shorter lease makes that gap shorter, and
@@ -130,11 +128,12 @@ class Settings:
     step by step; the others receive the whole configuration, and a :class:`ViewGap` tells their
     applications."""
     message_limit: int = 64 * 1024
-    """Bytes of one frame on the wire at most; larger messages are sent in pieces. A higher limit needs fewer
-    pieces and more memory for each stream. It must be equal in a whole cluster."""
+    """The most bytes in one frame of the protocol; larger messages are sent in pieces. A higher limit needs
+    fewer pieces and more memory for each stream. It must be equal in a whole cluster. Calls have larger
+    frames of their own."""
     queue_limit: int = 4096
-    """Messages that may wait for one peer; beyond it the oldest is dropped and counted. A higher limit loses
-    less when a peer is slow and takes more memory."""
+    """The most messages that wait for one peer. Beyond it, the oldest is dropped and counted. A higher limit
+    loses less when a peer is slow and takes more memory."""
 
     def __post_init__(self) -> None:
         for field in fields(self):

@@ -44,8 +44,8 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             n - 1; or an async function that returns the member of each shard in a view, such as
             ``{"orders-1": "10.0.0.5:7400"}``. All members must get the same answer for the same view. Until
             the answer comes, each member keeps its shards for as long as its lease lasts.
-        run: ``async def run(shard, token)``. The token is that of the newest view when it is called. Once it
-            has returned, it is not called again until this member gets the shard anew.
+        run: ``async def run(shard, token)`` does the work of a shard. The token is that of the newest view at
+            the call. If ``run`` returns, it is not called again until the shard has left and returned.
         name: Identifies the block in the cluster. Blocks with different names are independent.
         ring: Makes the ring of a view, such as ``lambda view: view.ring(role="worker")``.
         even: Whether the members' numbers of shards differ by at most one. Weights are ignored then, and a
@@ -57,22 +57,24 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         restore: ``async def restore(shard, state: bytes | None)`` runs before ``run`` and any call. The state
             is what the directly preceding owner saved, or None. **This is not durability**: after a crash
             the state is None.
-        handoff_timeout: Seconds for the last calls and ``drain`` of a shard that moves; they are cancelled
-            then. ``save`` and the transfer of the state get as long again. By default it is 10 s, or
+        handoff_timeout: Seconds that a moving shard has for its last calls and ``drain``, before they are
+            cancelled. ``save`` and the transfer of the state then get the same time. The default is 10 s, or
             ``settings.lease`` if that is longer.
-        retry: Seconds after which ``run``, ``restore`` or the placing function is called again when it has
-            raised, twice as long each time up to 32 times that. With None, the error cancels the block and is
-            raised from it.
-        move_after: The number of failures in a row after which a shard moves to another member, until this
-            block ends. With None it stays.
-        hung_after: Seconds without a response from the event loop after which the member reports a hang and
-            is not ready.
-        move_when_hung: Whether the shards move to other members then. The blocked step may still be running.
-        successor_timeout: Seconds for which the last owner keeps saved state until another member enters the
-            block, as in a reload. By default it waits 1 s, and only while other members stay.
-        cancel_tasks: Whether all tasks that the functions have created are cancelled when the lease lapses.
-            By default only those are that the functions wait for, as in a task group; the others may belong
-            to the whole process, and go on.
+        retry: Seconds before ``run``, ``restore`` or the placing function is called again after an exception.
+            The pause doubles with each failure, up to 32 times this value. With None, the exception cancels
+            the block and is raised from it.
+        move_after: After this many failures in a row, the shard moves to another member, and stays away until
+            this block ends. With None, a failing shard never moves.
+        hung_after: Seconds for which the event loop may be blocked before the member reports a hang, and
+            stops being ready.
+        move_when_hung: Whether a hang also moves the shards to other members. The code that blocks the loop
+            cannot be cancelled, so it may overlap with the next owner.
+        successor_timeout: Seconds for which the last owner of a shard keeps its saved state, waiting for
+            another member to enter the block. Set it to keep state through a reload. By default the owner
+            waits 1 s, and only if other members stay in the cluster.
+        cancel_tasks: Whether a lapsed lease cancels every task that the functions have created. By default it
+            cancels only the tasks that they wait for, as in a task group. Other tasks go on, because they may
+            serve the whole process, like those of a connection pool.
 
     Raises:
         SettingsError: An argument is not valid.

@@ -51,20 +51,20 @@ def _without_item(function: Any) -> Any:
 class singleton(Block[str]):  # noqa: N801 - it reads like a function: async with rapid.singleton(...)
     """Run an async function on the leader only: ``async with rapid.singleton(cluster, run):``.
 
-    While the block lasts and this member is the leader of its newest view, ``run(token)`` runs as a task of
-    the block. It is cancelled when another member becomes the leader, when this one is evicted, leaves, is
-    closed or moves to another cluster, when views were skipped, and when the quorum is lost. It is called
-    again when this member is the leader again. Once it has returned, it is not called again in the same term.
+    While this member is the leader of its newest view, the block runs ``run(token)`` as a task. That task is
+    cancelled as soon as the member cannot be sure that it leads: when another becomes the leader, when it
+    is evicted, leaves, is closed or moves to another cluster, when it has missed views, and when it loses its
+    quorum. ``run`` is called again when the member leads again. If ``run`` returns, it is not called again
+    until the member has lost and regained the lead.
 
     **Without ``exclusive``, it may run on two members for a while.** A leader that is cut off does not know
-    yet that there is a new one; only a resource that checks the token keeps it out. With ``exclusive=True``
+    yet of the new one; only a resource that checks the token rejects its writes. With ``exclusive=True``
     it runs on at most one member, chosen among those that have entered the block, and it can take calls and
     hand off state like one shard of :class:`rapid.shards`. Use :meth:`owner` to find that member.
 
-    Within this process the order is certain: readers and subscribers of ``cluster``, but not
-    ``cluster.view``, are given the change that ends ``run`` after it has ended, or when it has not ended
-    ``grace`` seconds after it was cancelled; they do not wait for a hand-off. It is never called before an
-    earlier call has ended.
+    Within one process, two calls of ``run`` never overlap. Readers and subscribers of ``cluster`` get the
+    change that cancels ``run`` only after it has ended, or after ``grace`` seconds, so that they can rely on
+    the work having stopped. They do not wait for a hand-off, and ``cluster.view`` does not wait at all.
 
     Args:
         cluster: The member, which must have started when the block is entered.
@@ -74,22 +74,23 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         where: Only members for which this holds are eligible.
         name: Each name has a leader of its own.
         stop_on_quorum_lost: Whether ``run`` is cancelled when the quorum is lost.
-        retry: Seconds after which ``run`` is called again when it has raised, twice as long each time up to
-            32 times that. With None, what it raises cancels the block and is raised from it. It is logged
-            otherwise.
+        retry: Seconds before ``run`` is called again after an exception, which is logged. The pause doubles
+            with each failure, up to 32 times this value. With None, the exception cancels the block and is
+            raised from it.
         grace: Seconds that ``run`` may take to end once it is cancelled. With ``exclusive`` it has until the
             lease ends.
         exclusive: Whether ``run`` begins only when it runs nowhere else. When the leader fails, the next one
-            begins ``settings.lease`` seconds after its removal. All members must pass the same.
+            begins ``settings.lease`` seconds after its removal. All members must pass the same value.
         handle: ``async def handle(payload: bytes, token) -> bytes`` answers :meth:`call`. It needs
             ``exclusive``, as do ``drain``, ``save``, ``restore``, ``move_after`` and ``move_when_hung``.
-        drain: ``async def drain(token)``; as for :class:`rapid.shards`, like all that follow.
+        drain: ``async def drain(token)`` finishes pending work before a planned move. :class:`rapid.shards`
+            explains this argument and the following ones.
         save: ``async def save() -> bytes`` returns the state for the next owner.
         restore: ``async def restore(state: bytes | None)`` runs before ``run`` and any call.
-        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets as long again.
+        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` then gets the same time.
         move_after: The number of failures in a row after which the work moves to another member.
-        hung_after: Seconds without a response from the event loop after which the member is not ready.
-        move_when_hung: Whether the work moves to another member then.
+        hung_after: Seconds for which the event loop may be blocked before the member stops being ready.
+        move_when_hung: Whether such a hang also moves the work to another member.
         successor_timeout: Seconds for which saved state waits when no other member has entered the block.
         cancel_tasks: Whether tasks that the functions do not wait for are cancelled when the lease lapses.
 
