@@ -71,7 +71,8 @@ async def test_a_schedule_starts_no_tick_twice_and_skips_none(programs, tmp_path
         return programs.start(sys.executable, "report.py", seeds[number], *seeds)
 
     def ticks():
-        lines = [(line, program) for program in programs for line in program.output.splitlines()]
+        # the last line may be in the middle of being printed
+        lines = [(line, program) for program in programs for line in program.output.split("\n")[:-1]]
         found = [(datetime.fromisoformat(line.split()[-1]).timestamp(), program) for line, program in lines]
         return sorted(found, key=lambda one: one[0])
 
