@@ -162,9 +162,11 @@ class Exchange:
     async def answer(self, sender: Endpoint, request: bytes) -> bytes:
         """Take a batch, and tell its sender where this block's messages for it begin."""
         self.follow_view()
+        batch = self._decode(request)
         if (peer := self.peers.get(sender)) is None:
+            self._inbox.accept_farewell(batch)  # a busy event loop comes to it after its sender has left
             raise NotExecuted(f"{sender} is not in its view")
-        if (batch := self._decode(request)).flags & EARLY:
+        if batch.flags & EARLY:
             if batch.addressee == self._session:
                 self._inbox.accept(peer.member, batch)
             return b""

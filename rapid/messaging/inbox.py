@@ -88,6 +88,11 @@ class Inbox:
             self._start(stream)
         stream.is_final |= bool(batch.flags & FINAL)
 
+    def accept_farewell(self, batch: Batch) -> None:
+        """Take the final count of a known sender that is no longer a member. Ignore any other batch."""
+        if batch.flags & FINAL and (stream := self._streams.get(batch.origin)) is not None:
+            self.accept(stream.sender, batch)
+
     def remove(self, gone: Removal) -> None:
         """Report a member that is gone, unless it has accounted for all its messages."""
         if not self._find(gone.member).is_final:

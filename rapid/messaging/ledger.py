@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 LEDGER_SERVICE = "published"
 """Takes the service name of a block. Answers with an empty batch, or with nothing unless that has ended."""
 FAREWELL_TIMEOUT = 0.5
-"""Seconds that a leave waits for its listeners. One that answers later calls ``missed`` needlessly."""
+"""Seconds that a leave waits for its listeners. One that gets no farewell calls ``missed`` needlessly."""
 
 _creating = threading.Lock()
 
@@ -84,18 +84,22 @@ class Ledger:
             ended = {service: account for service, account in self._accounts.items() if not account.is_open}
 
         async def tell(listener: Endpoint, service: str, batch: bytes) -> None:
+            # without a timeout, which would make a listener with a busy event loop refuse the farewell
             with suppress(CallError):
-                await self._member.calls.request(listener, service, batch, FAREWELL_TIMEOUT)
+                await self._member.calls.request(listener, service, batch)
 
-        def tell_all() -> None:
-            self._tasks += [
+        async def tell_all() -> None:
+            telling = [
                 asyncio.create_task(tell(listener, service, account.encode(FINAL)))
                 for service, account in ended.items()
                 for listener in account.listeners
             ]
-            asyncio.gather(*self._tasks).add_done_callback(lambda _: leave())
+            self._tasks += telling
+            if telling:
+                await asyncio.wait(telling, timeout=FAREWELL_TIMEOUT)
+            leave()
 
-        self._member.call(tell_all)
+        self._member.call(lambda: self._tasks.append(asyncio.create_task(tell_all())))
 
     async def _answer(self, listener: Endpoint, service: bytes) -> bytes:
         account = self._accounts.get(service.decode(errors="replace"))

@@ -131,6 +131,24 @@ async def test_a_crash_is_announced_and_an_orderly_leave_is_not(network):
 
 
 @virtual
+async def test_a_listener_with_a_busy_event_loop_still_takes_the_farewell(network):
+    a, b, _ = await network.start(3)
+    stays = await network.spawn(a, Listener(a).__aenter__())
+    async with rapid.messages(b, "topic") as script:
+        script.publish(b"last words")
+    network.block(a, 1.5)
+    await b.leave()
+    await network.until(lambda: a.view.size == 2)
+
+    async def mark():
+        stays.peers.publish(b"mark")
+
+    await network.spawn(a, mark())
+    await network.until(lambda: b"mark" in stays.events)
+    assert stays.events == [b"last words", b"mark"]
+
+
+@virtual
 async def test_messages_need_no_quorum(network):
     a, b, *others = await network.start(4)
     await network.crash(*others)
