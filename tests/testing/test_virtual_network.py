@@ -230,6 +230,25 @@ async def test_latency_bandwidth_and_the_window_bound_a_response(network, link, 
 
 
 @virtual
+async def test_a_large_response_on_a_slow_link_does_not_hold_up_other_connections(network) -> None:
+    a, b = await network.start(2)
+    network.link(bandwidth=1e6)
+
+    async def handle(shard, payload, token):
+        return bytes(int(payload))
+
+    async with rapid.shards(a, 1, handle=handle), rapid.shards(b, 1) as block:
+        await block.call(0, b"0")
+        large = asyncio.create_task(block.call(0, b"4000000"))
+        for number in range(3):
+            began = network.now
+            await b.update(metadata={"number": str(number)})
+            assert network.now - began < 0.6
+        assert not large.done()
+        assert len(await large) == 4_000_000
+
+
+@virtual
 async def test_the_code_of_a_member_runs_on_its_clocks(network) -> None:
     a, b = await network.start(2)
 

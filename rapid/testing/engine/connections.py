@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 WINDOW = 65535
 """Bytes that may be unread in one direction, unless the receiver's options allow more."""
+SEGMENT = 64 * 1024
+"""The most bytes that one stream has in the queue of a slow link."""
 _OPEN = object()
 
 
@@ -73,10 +75,13 @@ class Pipe:
         if link.bandwidth == inf:
             self.send(frame)
             return
-        # each stream has one frame at a time in the link's queue, so they share it as TCP's would
-        link.busy_until = max(link.busy_until, now) + len(frame) / link.bandwidth
-        self.send(frame, link.busy_until - now)
-        await asyncio.sleep(link.busy_until - now)
+        # streams take turns on the link as TCP's do, so a probe does not wait for a whole frame of a call
+        for start in range(0, len(frame) or 1, SEGMENT):
+            now = self._wires.scheduler.now
+            link.busy_until = max(link.busy_until, now) + min(SEGMENT, len(frame) - start) / link.bandwidth
+            if start + SEGMENT >= len(frame):
+                self.send(frame, link.busy_until - now)
+            await asyncio.sleep(link.busy_until - now)
 
     async def read(self) -> Any:
         while not self.inbox:
