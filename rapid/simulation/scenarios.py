@@ -42,16 +42,20 @@ def share(n: int, part: float) -> int:
 def minority(n: int = 200, seed: int = 1, *, part: float = 0.1) -> World:
     """A minority is cut off. The majority removes it, and its members report the loss of the quorum.
 
-    That takes at most the time of the failure detector, twice ``reinforcement_timeout`` and
-    ``quorum_timeout``. Returns the world at the end, or raises :class:`~rapid.simulation.InvariantViolation`.
+    That takes at most the time of the failure detector, twice ``reinforcement_timeout``, an exchange with a
+    random member, and ``quorum_timeout``. Returns the world at the end, or raises
+    :class:`~rapid.simulation.InvariantViolation`.
     """
     world = stable_cluster(n, seed, rejoin=False)
     few = sample_running(world, share(n, part))
     majority = [host.endpoint for host in world.hosts if host.endpoint not in few]
     settings = world.settings
-    detection_time = settings.detector_failures * settings.probe_interval + settings.probe_timeout
+    # a reliable subject is probed only in every other interval
+    detection_time = (settings.detector_failures + 1) * settings.probe_interval + settings.probe_timeout
+    # the rings may no longer connect a member, which then learns the reports from a random one
+    proposal_time = detection_time + 2 * settings.reinforcement_timeout + settings.probe_interval
     world.partition([majority, few])
-    world.run(detection_time + 2 * settings.reinforcement_timeout + settings.quorum_timeout + 1.0)
+    world.run(proposal_time + settings.quorum_timeout + 1.0)
     if not agree_without(world, few):
         world.violated("liveness", f"the majority of {len(majority)} has not removed the minority")
     if wrong := reporting_quorum_loss(world, majority):
