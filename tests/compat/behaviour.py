@@ -48,6 +48,7 @@ def prepare(version, main):
     shutil.rmtree(tree / "rapid")
     shutil.copytree(main / "rapid", tree / "rapid", ignore=shutil.ignore_patterns(".build"))
     shutil.copy(HERE / "old_examples.py", tree / "tests" / "test_example_programs.py")
+    shutil.copy(HERE / "old_fixtures.py", tree / "conftest.py")
     return tree
 
 

@@ -1,0 +1,13 @@
+"""The conftest.py above the tests of a release."""
+
+import sys
+
+import pytest
+
+
+@pytest.fixture(autouse=True)
+def _structlog_as_it_was():
+    """A command that runs inside a test configures structlog, whose logs a later test would capture."""
+    yield
+    if "structlog" in sys.modules:
+        sys.modules["structlog"].reset_defaults()
