@@ -212,7 +212,7 @@ COUNTERS: Final[dict[str, str]] = {
     "rejected:update_of_other_cluster": "A member of another cluster asked for an update.",
     "rejected:update_of_non_member": "A process that is not a member asked for an update.",
     "rejected:update_of_other_process": "A process asked for an update of another one.",
-    "rejected:lease_of_other_cluster": "A member of another cluster sent a message about leases.",
+    "rejected:lease_of_other_cluster": "A lease message came from another cluster, or before the join.",
     "rejected:lease_of_non_member": "A process that is not a member sent a message about leases.",
     "rejected:lease_of_other_duration": "Two members differ in the setting lease, and no offer settles it.",
     "rejected:request_for_other_cluster": "A peer asked for missed cuts of another cluster.",

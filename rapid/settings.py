@@ -120,7 +120,7 @@ class Settings:
     the process sooner, and the others may have to detect a failure."""
     lease: float = 2.0
     """Seconds for which a member may go on with exclusive work without hearing from a majority. When it
-    fails, the next owner begins this much after its removal. A shorter lease makes that gap shorter, and
+    fails, the next owner begins 1.1 leases after its removal. A shorter lease makes that gap shorter, and
     costs more messages while exclusive work is done. While members differ, as in a rollout, all hold the
     shortest lease and wait for the longest."""
     view_history: int = 64

@@ -32,7 +32,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
 
     When a shard moves by plan (a member joins, leaves or ends its block), the owner finishes the calls in
     flight, awaits ``drain``, cancels ``run``, awaits ``save`` and passes the state on. When a member fails,
-    its shards begin elsewhere ``settings.lease`` seconds after its removal, without state. A member that
+    its shards begin elsewhere 1.1 leases after its removal, without state. A member that
     cannot reach a majority cancels all functions before the others begin.
 
     All members must pass the same ``ring``. A block with neither ``run`` nor ``handle`` takes no shards: it
@@ -194,9 +194,12 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             timeout: Seconds to wait; None for ever.
 
         Raises:
-            NotExecuted: The handler did not run, so the call is safe to repeat.
+            NotExecuted: The handler did not run, so the call is safe to repeat. It is :class:`Overloaded`
+                when too many calls are in flight.
             OutcomeUnknown: The handler may have run.
-            HandlerError: The handler raised an exception.
+            HandlerError: The handler raised an exception, or its response is too large.
+            TypeError: The payload is not bytes, a bytearray or a memoryview.
+            ValueError: The payload is too large.
             PlacementError: The block has no such shard. A shard that a placing function has never returned
                 may still come, so its call waits.
         """

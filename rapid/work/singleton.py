@@ -80,7 +80,7 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         grace: Seconds that ``run`` may take to end once it is cancelled. With ``exclusive`` it has until the
             lease ends.
         exclusive: Whether ``run`` begins only when it runs nowhere else. When the leader fails, the next one
-            begins ``settings.lease`` seconds after its removal. All members must pass the same value.
+            begins 1.1 leases after its removal. All members must pass the same value.
         handle: ``async def handle(payload: bytes, token) -> bytes`` answers :meth:`call`. It needs
             ``exclusive``, as do ``drain``, ``save``, ``restore``, ``move_after`` and ``move_when_hung``.
         drain: ``async def drain(token)`` finishes pending work before a planned move. :class:`rapid.shards`
