@@ -14,6 +14,8 @@ from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.protocol.admission import crowd, join_handler
+from rapid.protocol.admission.joiner_probes import JoinerProbes
 from rapid.protocol.epoch import agreement, epoch
 from rapid.protocol.messages import (
     Admitted,
@@ -236,6 +238,9 @@ def test_a_flood_of_invalid_messages_neither_fills_memory_nor_stops_the_cluster(
     room = JOINERS_LIMIT // part
     monkeypatch.setattr(epoch, "CutDetector", partial(CutDetector, room=room))
     monkeypatch.setattr(agreement, "PROPOSALS", agreement.PROPOSALS // part)
+    # few of the messages are requests to join, so they would never reach the real limits for those
+    monkeypatch.setattr(crowd, "LIMIT", 100)
+    monkeypatch.setattr(join_handler, "JoinerProbes", partial(JoinerProbes, room=100 * memory_size.JOINER))
     net = _Quiet()
     nodes = net.form(SIZE)
     net.run(1.0)
