@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import ast
+import inspect
 from collections.abc import Callable
-from importlib.util import module_from_spec
 
 import pytest
 
@@ -27,15 +28,17 @@ from tests.protocol.situations import ELSEWHERE, FORMER, HERE, evicted, joining,
 
 TOO_FAR = 7 + VERSIONS_AHEAD + 1
 PEER, STRANGER = at(1), at(66)
+[RULES] = (
+    ast.unparse(node.value)
+    for node in ast.parse(inspect.getsource(acceptance)).body
+    if isinstance(node, ast.AnnAssign) and node.target.id == "RULES"
+)
 
 
 @pytest.fixture(autouse=True)
 def _rules_made_anew(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some rules are made at the import, which comes before `make mutants` switches a mutant on."""
-    spec = acceptance.__spec__
-    assert spec.loader is not None
-    spec.loader.exec_module(module := module_from_spec(spec))
-    monkeypatch.setattr(acceptance, "RULES", module.RULES)
+    monkeypatch.setattr(acceptance, "RULES", eval(RULES, vars(acceptance)))
 
 
 def behind() -> Process:

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import PROTOCOL_LEVEL, Member
+from rapid.overlay.member import LEVEL_0_2, LEVEL_KEY, PROTOCOL_LEVEL, Member, NodeId
 from rapid.protocol.context import ANY_NODE, Context
+from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.known_peers import KnownPeers
 from rapid.protocol.messages import Probe, Restarted
@@ -131,3 +132,31 @@ def test_messages_that_may_reach_another_service_get_the_name_of_the_cluster() -
         Send(at(1), Probe(at(0), OTHER, 0, None, 0, 0, cluster_name="shop")),
         Send(at(1), Restarted(at(0), OTHER)),
     ]
+
+
+@pytest.mark.parametrize(
+    ("started", "expected"),
+    [
+        (({"zone": "a"}, True), ({"zone": "updated"}, False)),
+        (({"zone": "a", "rapid.other": "x"}, True), ({"zone": "updated"}, False)),
+        (({"zone": "b"}, True), ({"zone": "a"}, False)),
+        (({"zone": "a"}, False), ({"zone": "updated"}, True)),
+        (None, ({"zone": "a"}, True)),
+    ],
+)
+def test_a_restart_keeps_an_update_unless_its_argument_has_changed(started: Any, expected: Any) -> None:
+    context, before = context_of(), Member(at(0), NodeId.draw(Random(2)), {"zone": "stored"})
+    context.arguments = context.preferred = replace(context.member, metadata={"zone": "a", "rapid.new": "1"})
+    updated = replace(before, metadata={"zone": "updated", "rapid.old": "1"}, votes=False)
+    arguments = started and Member(at(0), before.node_id, *started)
+    context.resume(DurableState(before, FIVE, arguments=arguments, preferred=updated))
+    assert context.member == before
+    assert context.wanted == Member(at(0), before.node_id, expected[0] | {"rapid.new": "1"}, expected[1])
+
+
+def test_an_upgraded_process_states_its_level_since_it_keeps_its_node_id() -> None:
+    context = context_of()
+    context.resume(DurableState(Member(at(0), NodeId.draw(Random(2), LEVEL_0_2)), FIVE))
+    assert context.wanted.metadata == {"zone": "a", LEVEL_KEY: str(PROTOCOL_LEVEL)}
+    context.update({"zone": "b"}, None)
+    assert context.wanted.metadata == {"zone": "b", LEVEL_KEY: str(PROTOCOL_LEVEL)}

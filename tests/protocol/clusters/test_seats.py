@@ -5,13 +5,14 @@ from random import Random
 
 import pytest
 
+from rapid.consensus.statements import Rank
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import LEVEL_KEY, PROTOCOL_LEVEL, Member, NodeId
 from rapid.proto.codec import decode, encode
 from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import JoinRequest, JoinStatus, ObserveRequest, Probe, Snapshot
-from rapid.protocol.outputs import Evicted, Installed, JoinDelayed, JoinFailed, Left, VotersMissing
+from rapid.protocol.outputs import Evicted, Installed, JoinDelayed, JoinFailed, Left, Save, VotersMissing
 from rapid.settings import Settings
 from rapid.simulation import World
 from tests.protocol.harness import at, view
@@ -119,6 +120,18 @@ def test_a_seat_gives_up_after_the_rejoin_timeout():
     process = seated(settings=Settings(rejoin_timeout=3.0))
     run(process, 3.0)
     assert [failed.leaving for failed in process.events(JoinFailed)] == [False]
+
+
+def test_a_seat_that_has_given_up_keeps_its_promise_and_its_vote():
+    mine, rank = cluster(B, C, seats=[A]), Rank(2, 1)
+    cut = Cut.of(joined=[voter(4)])
+    process = Process(durable=True, settings=Settings(rejoin_timeout=0.5))
+    process.node.restore(DurableState(A, mine, (), rank, (rank, cut.digest), cut), 0.0)
+    run(process, 3.0)
+    assert process.events(JoinFailed)
+    last = [output.state for output in process.outputs if isinstance(output, Save)][-1]
+    assert last.promised >= rank
+    assert (last.voted, last.proposal) == ((rank, cut.digest), cut)
 
 
 def test_a_member_that_waits_for_a_quorum_names_the_voters():

@@ -7,6 +7,8 @@ from random import Random
 
 import pytest
 
+from rapid.overlay.agreed_values import AgreedValues, Value
+from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.lease.drift import at_least, at_most
@@ -136,3 +138,32 @@ def test_a_keeper_asks_silent_voters_again_when_that_is_due() -> None:
     holder.leasing.wake(holder.leasing.due - 0.01)
     assert holder.context.outbox.drain() == []
     assert sorted(map(repr, holder.wake())) == sorted(map(repr, queries))
+
+
+def test_a_voter_grants_nothing_during_an_embargo() -> None:
+    holder = Holder()
+    holder.context.embargo.until = 5.0
+    assert [holder.grant(now).granted for now in (4.9, 5.0)] == [False, True]
+
+
+def test_a_voter_that_was_suspended_grants_nothing_until_it_has_dealt_with_that() -> None:
+    holder = Holder()
+    holder.context.gossip = holder.epoch.gossip
+    holder.context.install(holder.view)
+    holder.context.absence.on_late_input(0.0, 30.0)
+    assert not holder.grant(30.0).granted
+
+
+@pytest.mark.parametrize("reason", [None, "restored", "gap"])
+def test_a_member_takes_no_lease_while_it_needs_a_new_view(reason: str | None) -> None:
+    holder = Holder()
+    number = holder.request()
+    if reason == "restored":
+        holder.context.restored_in = holder.view
+    if reason == "gap":  # its agreed values may be outdated
+        holder.context.install(
+            Configuration.of(HERE, 7, holder.view.members, LAN.k, AgreedValues([Value("a", 1, b"x")]))
+        )
+        holder.context.absence.record_gap()
+    holder.hears(Lease(holder.keeper, HERE, 7, number, 0.0, settled=True, installed=True), 0.1)
+    assert (holder.context.lease.until > 0.1) == (reason is None)

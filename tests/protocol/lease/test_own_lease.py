@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from math import inf
 from random import Random
 
@@ -9,10 +10,13 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import Endpoint
+from rapid.overlay.member import Endpoint, NodeId
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.own_lease import (
     EARLIER,
+    FEW,
+    FIRST_SPREAD,
+    MANY,
     RENEW_AFTER,
     REQUESTS,
     RETRY_AFTER,
@@ -175,3 +179,64 @@ def test_after_one_slow_answer_a_lost_renewal_is_still_repeated_in_time() -> Non
     assert answer(own, request, 10.0 + 0.45 * T)
     own.ask(own.due)
     assert own.due < own.until - 0.1 * T
+
+
+def first_requests(size: int, member: int = 3) -> list[float]:
+    """How long the first request in a new view waits, for many seeds."""
+    view, waits = Configuration.of(CLUSTER, 8, map(named, range(size)), 3), []
+    for seed in range(100):
+        own = OwnLease(named(member).endpoint, T, Random(seed))
+        own.use(True, 0.0)
+        own.begin(view, Cut.of(), 10.0)
+        waits.append(own.due - 10.0)
+    return waits
+
+
+@pytest.mark.parametrize(("size", "part"), [(FEW + 1, (FEW + 1) / MANY), (MANY, 1), (2 * MANY, 1)])
+def test_many_members_spread_their_first_requests_in_a_view(size: int, part: float) -> None:
+    waits, longest = first_requests(size), part * FIRST_SPREAD * T
+    assert 0 <= min(waits) < 0.1 * longest < 0.9 * longest < max(waits) <= longest
+
+
+def test_few_members_and_the_keeper_ask_at_once() -> None:
+    assert set(first_requests(FEW)) == set(first_requests(MANY, member=0)) == {0.0}
+
+
+def test_a_first_request_travels_with_an_answer_to_the_keeper_much_earlier_than_a_renewal() -> None:
+    own = using(10.0)
+    assert own.is_due_soon(10.0 - 0.99 * FIRST_SPREAD * T)
+    assert not own.is_due_soon(10.0 - 1.01 * FIRST_SPREAD * T)
+    answer(own, own.ask(10.0)[1], 10.0)
+    assert own.is_due_soon(own.due - 0.99 * SPREAD * T)
+    assert not own.is_due_soon(own.due - 1.01 * SPREAD * T)
+
+
+def without_a_vote() -> tuple[OwnLease, list[Endpoint]]:
+    """Member 9 beside two voters and a seat, and its neighbours that do not vote."""
+    members = [replace(named(number), votes=number < 2) for number in range(12)]
+    members = [replace(one, node_id=NodeId(one.node_id[-1:] + NodeId.draw(Random(1))[1:])) for one in members]
+    view = Configuration.of(
+        CLUSTER, 7, members, 10, seats=(replace(members[0], endpoint=named(20).endpoint),)
+    )
+    own = OwnLease(named(9).endpoint, T, Random(1))
+    own.begin(view, Cut.of(), 10.0)
+    own.use(True, 10.0)
+    return own, [one for one in dict.fromkeys(view.subjects(named(9).endpoint)) if not view.votes(one)]
+
+
+def test_a_member_without_a_vote_asks_voters_and_neighbours_in_turn() -> None:
+    own, neighbours = without_a_vote()
+    expected = [KEEPERS[0], KEEPERS[1], neighbours[0], named(20).endpoint, *neighbours[1:], KEEPERS[0]]
+    assert [own.ask(10.0)[0] for _ in expected] == expected
+
+
+def test_a_neighbour_that_has_helped_is_asked_right_after_the_first_voter() -> None:
+    own, neighbours = without_a_vote()
+    keeper, request = [own.ask(10.0) for _ in range(5)][-1]
+    assert keeper == neighbours[1]
+    for renewal in range(1, SAME_KEEPER + 1):
+        now = 10.0 + renewal
+        own.answered(Lease(keeper, CLUSTER, 7, request.number, 0.0, settled=False, installed=False), now)
+        asked, request = own.ask(now)
+        assert asked == (keeper if renewal < SAME_KEEPER else KEEPERS[0])
+    assert own.ask(now)[0] == keeper
