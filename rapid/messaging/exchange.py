@@ -164,7 +164,7 @@ class Exchange:
         self.follow_view()
         batch = self._decode(request)
         if (peer := self.peers.get(sender)) is None:
-            self._inbox.accept_farewell(batch)  # a busy event loop comes to it after its sender has left
+            self._inbox.accept_farewell(batch)  # a busy event loop may handle it after the removal
             raise NotExecuted(f"{sender} is not in its view")
         if batch.flags & EARLY:
             if batch.addressee == self._session:

@@ -89,7 +89,7 @@ class Inbox:
         stream.is_final |= bool(batch.flags & FINAL)
 
     def accept_farewell(self, batch: Batch) -> None:
-        """Take the final count of a known sender that is no longer a member. Ignore any other batch."""
+        """Accept a ``FINAL`` batch whose sender has left the view, so that it causes no ``missed``."""
         if batch.flags & FINAL and (stream := self._streams.get(batch.origin)) is not None:
             self.accept(stream.sender, batch)
 

@@ -61,7 +61,7 @@ NOTICE = 9
 """A request that gets no reply, not even a refusal."""
 
 Payload = bytes | memoryview
-"""A payload that has arrived. One that fills most of its frame is a view of it, which saves a copy."""
+"""A received payload. It is a memoryview when it fills most of its frame, which saves a copy."""
 
 _HEADER = struct.Struct("<BQfHII")
 
@@ -243,7 +243,7 @@ class Inbox:
                     yield self._kind, call_id, payload
             elif piece_size == size:
                 if self._admit(kind, call_id, frame[name_at:piece_at], size, max_wait):
-                    # a view keeps the whole frame in memory, while the limits count only the payload
+                    # a memoryview keeps the whole frame in memory, while the limits count only the payload
                     fills_frame = size > SMALL_PAYLOAD and len(frame) - size < size // 8
                     yield kind, call_id, (memoryview(frame) if fills_frame else frame)[piece_at:at]
             elif self._missing:

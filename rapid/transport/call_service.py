@@ -38,7 +38,7 @@ REASON_LIMIT = 1000
 """The most characters in the reason for a failed call."""
 
 Handler = Callable[[Endpoint, bytes], Coroutine[Any, Any, bytes]]
-ViewHandler = Callable[[Endpoint, Payload], Coroutine[Any, Any, bytes]]
+UncopiedHandler = Callable[[Endpoint, Payload], Coroutine[Any, Any, bytes]]
 Reply = Callable[[int, bytes], object]
 """Receives the kind and the payload of a call's reply, on any thread."""
 
@@ -89,7 +89,7 @@ class Service:
     """
 
     def __init__(
-        self, name: str, handler: ViewHandler, library: Mailbox, dropped: Callable[[], object]
+        self, name: str, handler: UncopiedHandler, library: Mailbox, dropped: Callable[[], object]
     ) -> None:
         self.name = name
         self.budget = Budget(RECEIVER_CALLS_LIMIT, RECEIVER_BYTES_LIMIT)

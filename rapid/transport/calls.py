@@ -14,7 +14,7 @@ from rapid.overlay.member import Endpoint, Member
 from rapid.transport.call_client import RECONNECT_PAUSE, Call, Link, LocalLink, RemoteLink
 from rapid.transport.call_frames import NAME_LIMIT, NOTICE, PAYLOAD_LIMIT, Message, Payload
 from rapid.transport.call_server import CallServer
-from rapid.transport.call_service import Handler, Service, ViewHandler
+from rapid.transport.call_service import Handler, Service, UncopiedHandler
 from rapid.transport.mailbox import Mailbox
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ class Calls:
         """
         return self.serve_uncopied(service, lambda sender, payload: handler(sender, bytes(payload)))
 
-    def serve_uncopied(self, service: str, handler: ViewHandler) -> Callable[[], None]:
+    def serve_uncopied(self, service: str, handler: UncopiedHandler) -> Callable[[], None]:
         """Like :meth:`serve`, for a handler that copies a part of a large payload itself."""
         name, services = _encode_name(service), self._server.services
         added = Service(service, handler, self._library, self._count_dropped)
@@ -117,7 +117,7 @@ class Calls:
         to: Endpoint,
         service: str,
         payload: bytes,
-        timeout: float | None = None,  # noqa: ASYNC109 - as above
+        timeout: float | None = None,  # noqa: ASYNC109 - the error says whether the request was sent
     ) -> Payload:
         """Like :meth:`request`, for a caller that copies a part of a large response itself."""
         if not isinstance(payload, bytes):
