@@ -45,7 +45,7 @@ class Scope:
 
 @dataclass(frozen=True)
 class Result:
-    """What became of one module's mutants. One that never ends counts as killed."""
+    """The killed and the surviving mutants of a module. A mutant that times out counts as killed."""
 
     scope: Scope
     killed: int

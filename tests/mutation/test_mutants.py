@@ -1,10 +1,10 @@
 """Which functions count as changed, how a mutant is named, and that a trial tells killed from surviving."""
 
 import os
-import subprocess
-import sys
 
 import pytest
+
+from tests.support.processes import run_python
 
 from .mutants import changed_functions, changed_lines
 from .run import ROOT
@@ -41,13 +41,6 @@ def test_a_mutant_is_killed_only_by_a_test_that_passes_without_it(tmp_path, expe
         f"from twice import twice\ndef test(): assert twice(2) == {expected}"
     )
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
-    done = subprocess.run(
-        [sys.executable, "-c", TRIAL],
-        cwd=tmp_path,
-        env=environment,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = run_python("-c", TRIAL, cwd=tmp_path, env=environment, check=False)
     assert told in done.stdout + done.stderr
     assert (done.returncode == 0) == (expected == 4)

@@ -56,7 +56,7 @@ async def test_a_block_that_the_test_enters_dies_with_its_member(network) -> Non
     times = {member: [] for member in members}
     async with AsyncExitStack() as blocks:
         for member in members:
-            job = lambda token, member=member: tick(network, times[member])  # noqa: E731
+            job = lambda token, member=member: tick(network, times[member])  # noqa: E731 - binds the member
             await blocks.enter_async_context(rapid.singleton(member, job, exclusive=True))
         await asyncio.sleep(10)
         first = max(members, key=lambda member: times[member][-1:])
@@ -279,7 +279,7 @@ async def test_a_member_that_the_test_creates_runs_on_its_host(network) -> None:
 @virtual
 async def test_a_busy_wait_sees_time_pass(network) -> None:
     sleeping = asyncio.create_task(asyncio.sleep(1))
-    while not sleeping.done():  # noqa: ASYNC110
+    while not sleeping.done():  # noqa: ASYNC110 - the busy loop is under test
         await asyncio.sleep(0)
     assert network.now < 1.1
 
