@@ -72,8 +72,8 @@ def headline(results: Results) -> Table:
             "agreeing that a tenth were killed": f"{crash} s, {views} view change{'s' * (views != '1')}",
             "an idle member": f"{cpu} % of a core, {traffic} kB/s, {memory} MB",
         }
-        entries = [entry for cell in cells for entry in cell.entries]
-        table.rows += [[quantity, Figure([], entries, text)] for quantity, text in texts.items()]
+        # the cells come from the same runs, which the caption must count once
+        table.rows += [[quantity, Figure([], cells[0].entries, text)] for quantity, text in texts.items()]
     return table
 
 

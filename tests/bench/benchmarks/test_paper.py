@@ -77,6 +77,13 @@ class TestReport:
             rewrite_pages(Results.read(tmp_path), [page])
         assert page.read_text() == before
 
+    def test_the_headline_counts_a_run_once_for_all_its_figures(self, tmp_path):
+        add_bootstrap(tmp_path, "plain", "rapid-embedded")
+        with open_store(tmp_path, "plain") as store:
+            run = store.begin(store.session(ORIGIN), Plan("crash", "rapid-embedded", "1", 3, 1))
+            store.end(run, OK, measurements={"crash_seconds": 1.5, "crash_views": 1})
+        assert "; one run;" in TABLES["headline"](Results.read(tmp_path)).caption()
+
     def test_a_simulation_of_another_commit_is_refused_too(self, tmp_path):
         add_bootstrap(tmp_path, "plain", "rapid-embedded")
         add_simulation(tmp_path, replace(ORIGIN, code="bbbb"))
