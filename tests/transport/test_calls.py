@@ -151,7 +151,7 @@ async def test_bad_payloads_are_refused_at_once(group: Group) -> None:
     with pytest.raises(ValueError, match="the limit is"):
         await a.call(a, bytes(PAYLOAD_LIMIT + 1))
     with pytest.raises(TypeError, match="expected bytes"):
-        await a.call(a, "text")  # type: ignore[arg-type]
+        await a.call(a, "text")
     assert not a.handled
 
 
@@ -284,7 +284,7 @@ async def test_a_member_that_closes_says_which_calls_it_did_not_execute(group: G
     await until(lambda: b.handled)
     # its next frame arrives after it has begun to close
     stream = next(iter(b.calls._server.streams))
-    stream._receive = lambda frame: stream.close()  # type: ignore[method-assign, assignment]
+    stream._receive = lambda frame: stream.close()
     with pytest.raises(NotExecuted, match="closed the connection first"):
         await a.call(b, b"too late")
     with pytest.raises(OutcomeUnknown, match="while the handler ran"):
@@ -382,7 +382,7 @@ async def test_a_closing_stream_starts_no_call(group: Group) -> None:
     a, b = await group.add(), await group.add()
     await a.call(b, b"before")
     stream = next(iter(b.calls._server.streams))
-    stream._outbox.pack = lambda: b""  # type: ignore[method-assign]  # the caller does not hear of the close
+    stream._outbox.pack = lambda: b""  # the caller does not hear of the close
     group.loop.call_soon_threadsafe(stream.close)
     with pytest.raises(CallError):
         await a.call(b, b"after")
@@ -430,7 +430,7 @@ async def test_a_notice_runs_its_handler_and_gets_no_reply(group: Group) -> None
     replies: list[Any] = []
     outbox = next(iter(b.calls._server.streams))._outbox
     put = outbox.put
-    outbox.put = lambda message: (replies.append(message), put(message))  # type: ignore[method-assign]
+    outbox.put = lambda message: (replies.append(message), put(message))
     for service in ("absent", "echo"):
         a.calls.notify(b.me, service, b"notice")
     await a.call(b, b"last")
