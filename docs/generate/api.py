@@ -5,9 +5,10 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Iterator
+from itertools import groupby
 
 from docs.generate import contents, markdown
-from docs.generate.source import Definition, is_internal, members, public, tree
+from docs.generate.source import Definition, is_internal, members, public, resolve, tree
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 WIDTH = 100
@@ -29,11 +30,37 @@ def sections() -> Iterator[str]:
         ordered = sorted(shown, key=lambda name: (_is_error(names[name]), contents.rank_name(name)))
         paths = {name: f"{module}.{name}" for name in ordered}
         anchors = _unique_anchors(paths)
-        yield ", ".join(f"[`{name}`](#{anchors[name]})" for name in ordered)
+        kinds = {name: (_is_error(names[name]), name in contents.FIRST_NAMES) for name in ordered}
+        for _, group in groupby(ordered, kinds.get):
+            yield ", ".join(f"[`{name}`](#{anchors[name]})" for name in group)
         for name in ordered:
             suffix = "" if anchors[name] == _anchor(paths[name]) else " (lower case)"
             yield f"### `{paths[name]}`{suffix}"
             yield from _describe(names[name])
+    yield "## Types in signatures"
+    yield "These names abbreviate the signatures above. They are not meant to be imported."
+    yield "\n".join(
+        markdown.item(f"`{_assignment(found)}`", markdown.docstring(found.doc or "")) for found in _aliases()
+    )
+
+
+def _aliases() -> list[Definition]:
+    """Return the documented type aliases that signatures use and that have no heading of their own."""
+    shown = [found for names in public().values() for found in names.values()]
+    parts = [
+        part
+        for found in shown
+        for part in (members(found).values() if isinstance(found.node, ast.ClassDef) else [found])
+    ]
+    used = {
+        resolve(part.module, node.id)
+        for part in parts
+        if isinstance(part.node, Function)
+        for node in ast.walk(part.node.args)
+        if isinstance(node, ast.Name) and not node.id.isupper()
+    }
+    aliases = (one for one in used - {*shown} if one and one.doc and isinstance(one.node, ast.Assign))
+    return sorted(aliases, key=lambda one: (one.name, one.module))
 
 
 def _anchor(path: str) -> str:

@@ -50,6 +50,7 @@ _RESULT, _RAISED = b"\0", b"\1"
 _ANY_PROCESS = bytes(16)
 
 Handler = Callable[[Member, bytes], Awaitable[bytes | None] | bytes | None]
+"""Takes the sender and the payload of a message or a call. Its result answers a call."""
 
 
 class messages:  # noqa: N801 - it reads like a function: async with rapid.messages(...)

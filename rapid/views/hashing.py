@@ -19,6 +19,7 @@ Where = Callable[[Member], bool]
 RingKey = str | bytes | int | tuple["RingKey", ...]
 """What a ring places: a str, bytes, an int, or a tuple of these."""
 Key = TypeVar("Key", bound=RingKey)
+"""The type that the caller has chosen for its keys or shards."""
 
 _SPAN = 2.0**-64
 """From a 64-bit hash to the interval from 0 to 1."""

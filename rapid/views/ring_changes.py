@@ -15,6 +15,7 @@ from rapid.views.view import Change, View, ViewChange, ViewGap
 Keys = Iterable[Key] | Callable[[], Iterable[Key]]
 """The keys to follow: the same ones for ever, or a function that gives those there are at the time."""
 MakeRing = Callable[[View], HashRing]
+"""Returns the ring of a view, for example with only some of its members."""
 
 _NOBODY = HashRing(())
 

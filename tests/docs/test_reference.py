@@ -41,6 +41,11 @@ def test_the_reference_begins_with_the_cluster_and_hides_internals() -> None:
     assert [name for name in ("Changes.put", "Changes(", "lease_client", "LeaseClient") if name in text] == []
 
 
+def test_the_aliases_in_signatures_are_explained() -> None:
+    _, types = pages.render("api.md").split("## Types in signatures")
+    assert {"Handler", "Key", "Place", "RingKey"} <= set(re.findall(r"(?m)^- `(\w+) = ", types))
+
+
 def test_everything_public_has_a_docstring() -> None:
     missing = []
     for module, names in public().items():
