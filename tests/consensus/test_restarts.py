@@ -19,6 +19,7 @@ def search(
     return PlainSearch(len(pattern), ranks, proposals(pattern), make, watch, restarts=True)
 
 
+# another member multiplies the states by over a hundred, and another round by over fifty
 @pytest.mark.parametrize(
     ("pattern", "ranks"),
     [
@@ -26,8 +27,6 @@ def search(
         pytest.param("ab", in_turn(2, 3), marks=pytest.mark.verify),
         pytest.param("abb", in_turn(2), marks=pytest.mark.verify),
         pytest.param("***", in_turn(2), marks=pytest.mark.verify),
-        pytest.param("abb", in_turn(2, 3), marks=pytest.mark.verify),
-        pytest.param("abbb", in_turn(2), marks=pytest.mark.verify),
     ],
 )
 def test_no_restart_breaks_a_rule(pattern: str, ranks: tuple[Rank, ...]) -> None:
