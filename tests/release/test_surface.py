@@ -22,14 +22,15 @@ from .surface import declared, python, running
 
 RELEASES = {
     version: json.loads((Path(__file__).parent / "recorded" / version / "surface.json").read_text())
-    for version in ("0.1.0", "0.2.0")
+    for version in ("0.1.0", "0.2.0", "0.3.0")
 }
 RECORDED = RELEASES["0.1.0"]
 OBSERVERS = declared.KINDS | running.KINDS
+SLOW = ("locks and schedules", "studies")
 
 
 def recorded(kind):
-    return {line for surface in RELEASES.values() for line in surface[kind]}
+    return {line for surface in RELEASES.values() for line in surface.get(kind, ())}
 
 
 def lost(kind):
@@ -81,9 +82,10 @@ def test_a_cluster_takes_each_argument_of_the_release(path, tmp_path):
 
 
 @pytest.mark.parametrize(
-    "kind", [pytest.param(kind, marks=[pytest.mark.verify] * (kind == "studies")) for kind in OBSERVERS]
+    "kind", [pytest.param(kind, marks=[pytest.mark.verify] * (kind in SLOW)) for kind in OBSERVERS]
 )
 def test_nothing_is_lost_of(kind):
+    assert recorded(kind)
     assert lost(kind) == []
 
 

@@ -65,6 +65,12 @@ async def collect_live_values():
             await stack.enter_async_context(rapid.schedule(first, tick, every=1, name="report"))
             await ticked.wait()
             found["WorkStatus"] = first.work[0]
+        if hasattr(rapid, "locks"):
+            locks = await stack.enter_async_context(rapid.locks(first, "accounts"))
+            held = await stack.enter_async_context(locks.hold("größer", limit=2))
+            (found["ScheduleStatus"],) = await first.schedules()
+            (found["LockStatus"],) = (await first.survey_locks())[first.endpoint]
+            found["LockToken"] = held.token
         view = first.view
         return found | {
             "View": view,
@@ -126,6 +132,8 @@ def collect_values():
     found["Infeasible"] = declarative.Infeasible(("capacity",), True)
     found["PolicyError"] = declarative.PolicyError("unknown column", 2, 5, "capacity")
     found["Placed"] = declarative.Placed("placement.sqlite", "shards")
+    if hasattr(rapid.discovery, "directory"):
+        found["rapid.discovery.directory"] = rapid.discovery.directory
     return found | asyncio.run(collect_live_values())
 
 

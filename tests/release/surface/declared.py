@@ -35,7 +35,7 @@ def _options(parser, command):
 
 
 def configuration():
-    """Return the keys of a configuration file, the variables, and the extras."""
+    """Return the keys of a configuration file, the variables, the extras and the entry points."""
     keys = [field.name for field in dataclasses.fields(agent_config.AgentConfig)]
     keys += [f"settings.{field.name}" for field in dataclasses.fields(rapid.Settings)]
     variables = [f"RAPID_{key.upper().replace('.', '__')}" for key in [*keys, "config"]]
@@ -46,6 +46,11 @@ def configuration():
         *filter(sources.configures, variables),
         *(f"extra {name}" for name in project["optional-dependencies"]),
         *(f"script {name}" for name in project["scripts"]),
+        *(
+            f"entry point {group} {name}"
+            for group, names in project["entry-points"].items()
+            for name in names
+        ),
     }
 
 

@@ -14,19 +14,28 @@ MODULES = (
     "rapid.declarative",
     "rapid.declarative.errors",
     "rapid.discovery",
+    "rapid.durations",
     "rapid.errors",
     "rapid.integrations",
     "rapid.integrations.asgi",
+    "rapid.integrations.channels",
     "rapid.integrations.fastapi",
     "rapid.integrations.grpc_channel",
     "rapid.integrations.health",
     "rapid.integrations.opentelemetry",
     "rapid.integrations.prometheus",
+    "rapid.integrations.socketio",
     "rapid.simulation",
     "rapid.testing",
 )
 """The modules of the reference. All that they export is public."""
-DOCUMENTED = ("rapid.cli:main", "rapid.simulation.scenarios:minority", "rapid.simulation.worlds:run_seed")
+DOCUMENTED = (
+    "rapid.cli:main",
+    "rapid.simulation.random_worlds.by_seed:run_seed",
+    "rapid.simulation.scenarios:minority",
+    "rapid.simulation.worlds:run_seed",
+    "rapid.testing.fixtures:rapid_network",
+)
 """Single names from other modules that a page tells its reader to use."""
 PROTOCOLS = {
     *("__aenter__", "__aexit__", "__aiter__", "__anext__", "__await__", "__call__", "__contains__"),

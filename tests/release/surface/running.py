@@ -78,6 +78,40 @@ def agent():
     return found | _rare_reports()
 
 
+def locks_and_schedules():
+    """Return the routes and the JSON keys with which an operator handles locks, schedules and seats."""
+    found = set()
+    with contextlib.ExitStack() as stack:
+        first = stack.enter_context(_Agent("--admin", "127.0.0.1:0"))
+        admin = first.until(lambda line: line["event"] == "admin")["url"].removeprefix("http://").rstrip("/")
+        seed = first.until(lambda line: line["event"] == "view")["joined"][0]
+        worker = stack.enter_context(_member(seed))
+        locks = stack.enter_context(rapid.blocking.locks(worker))
+        stack.enter_context(locks.hold("invoice"))
+        found |= keys("rapid locks", command("locks", "--admin", admin))
+        ticked, observed = threading.Event(), threading.Event()
+
+        def report(*_):
+            # the job still runs while the agent is asked, so that no key is null
+            ticked.set()
+            observed.wait(60)
+
+        with rapid.blocking.schedule(worker, report, every=1, name="report"):
+            assert ticked.wait(60)
+            first.until(lambda line: line.get("version", 0) >= worker.view.version)
+            found |= keys("rapid schedules", command("schedules", "--admin", admin))
+            found |= _request_all(admin, [("GET", path, None) for path in ("/locks", "/schedules", "/work")])
+            observed.set()
+        found |= keys("rapid schedules reset", command("schedules", "reset", "report", "--admin", admin))
+        posts = [
+            *(("/schedules/reset", {"name": name}) for name in ("report", "unknown")),
+            ("/schedules/delete", {"name": "report"}),
+            ("/release-seat", {"endpoint": str(worker.endpoint)}),
+        ]
+        found |= _request_all(admin, [("POST", path, body) for path, body in posts])
+    return found
+
+
 def _wait_for_stop(shard, token, stop):
     stop.wait()
 
@@ -85,24 +119,26 @@ def _wait_for_stop(shard, token, stop):
 @contextlib.contextmanager
 def _working_member(*seeds):
     """Run a member with a block of shards that has items."""
-    cluster = rapid.blocking.Cluster("127.0.0.1:0", seeds=seeds, settings=rapid.Settings.local())
+    cluster = _member(*seeds)
     with cluster, rapid.blocking.shards(cluster, ["a"], _wait_for_stop, name="orders") as block:
         wait_until(lambda: block.running)
         yield cluster
 
 
 def _routes(admin, victim, gets=GETS):
+    requests = [("GET", f"{path}{f'?endpoint={victim}' * (path == '/why')}", None) for path in gets.split()]
+    requests += [("POST", path, {"metadata": {"role": "b"}}) for path in ("/update", "/force-new-cluster")]
+    return _request_all(admin, [*requests, ("GET", "/leave", None)])
+
+
+def _request_all(admin, requests):
     found = set()
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    for method, path in [
-        *(("GET", path) for path in gets.split()),
-        ("POST", "/update"),
-        ("POST", "/force-new-cluster"),
-        ("GET", "/leave"),
-    ]:
+    for method, target, body in requests:
+        path = target.partition("?")[0]
         request = urllib.request.Request(
-            f"http://{admin}{path}{f'?endpoint={victim}' * (path == '/why')}",
-            data=b'{"metadata": {"role": "b"}}' if method == "POST" else None,
+            f"http://{admin}{target}",
+            data=body and json.dumps(body).encode(),
             headers={"Content-Type": "application/json"},
         )
         try:
@@ -181,8 +217,8 @@ def wait_until(condition):
         time.sleep(0.01)
 
 
-def _member():
-    return rapid.blocking.Cluster("127.0.0.1:0", settings=rapid.Settings.local())
+def _member(*seeds):
+    return rapid.blocking.Cluster("127.0.0.1:0", seeds=seeds, settings=rapid.Settings.local())
 
 
 def web():
@@ -265,6 +301,7 @@ def studies():
 KINDS: dict[str, Callable[[], set[str]]] = {
     "agent": agent,
     "fastapi": web,
+    "locks and schedules": locks_and_schedules,
     "metrics": metrics,
     "studies": studies,
 }
