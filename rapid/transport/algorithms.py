@@ -1,12 +1,13 @@
 """Finds keys and signatures in a certificate chain that OpenSSL accepts and gRPC's BoringSSL does not.
 
 It reads DER itself because the check must work without extras: it keeps a member on its old certificate when
-an unusable one is rotated in.
+an unusable one is rotated in. The dates are read here too, since ``ssl`` gives none for an authority.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime
 from itertools import pairwise
 
 # Algorithms are identified by the contents of their DER-encoded AlgorithmIdentifier, in hex.
@@ -68,10 +69,28 @@ def find_unsupported(chain: Sequence[bytes]) -> tuple[str, str] | None:
     return None
 
 
-def _key_type(certificate: bytes) -> str:
+def read_validity(certificate: bytes) -> tuple[float, float]:
+    """Return the Unix times from which and until which a verified certificate in DER is valid."""
+    start, end = map(_parse_time, _children(_signed_fields(certificate)[3]))
+    return start, end
+
+
+def _parse_time(value: bytes) -> float:
+    text = value.decode()
+    if len(text) == len("YYMMDDHHMMSSZ"):  # RFC 5280 has these years run from 1950 to 2049
+        text = ("19" if text >= "50" else "20") + text
+    return datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp()
+
+
+def _signed_fields(certificate: bytes) -> list[bytes]:
+    """Return the serial number, signature algorithm, issuer, validity, subject, key, and what follows."""
     signed = _children(_children(certificate)[0])[0]
     # the version is absent in certificates of version 1
-    key_info = _children(signed)[6 if signed[0] == 0xA0 else 5]
+    return _children(signed)[1 if signed[0] == 0xA0 else 0 :]
+
+
+def _key_type(certificate: bytes) -> str:
+    key_info = _signed_fields(certificate)[5]
     algorithm = _children(key_info)[0].hex()
     return next((name for prefix, name in KEYS.items() if algorithm.startswith(prefix)), "unknown")
 

@@ -1,4 +1,4 @@
-"""Checks that the files of a TLS configuration match, and reads the certificate's names. Needs ``ssl``."""
+"""Checks that the files of a TLS configuration match, and reads their names and dates. Needs ``ssl``."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from collections.abc import Mapping
 from typing import Any, Protocol
 
 from rapid.errors import TLSError
-from rapid.transport.algorithms import find_unsupported
+from rapid.transport.algorithms import find_unsupported, read_validity
 
 Path = str | os.PathLike[str]
 Contents = tuple[bytes, bytes, bytes]
 """The contents of the files ``ca``, ``certificate`` and ``key``."""
+Findings = tuple[list[str], list[str], *tuple[tuple[str, float, float], ...]]
+"""The certificate's DNS names and IP addresses, then the field, start and end of each link of its chain."""
 KEY_ERRORS = {
     "KEY_VALUES_MISMATCH": "does not belong to the certificate",
     "EE_KEY_TOO_SMALL": "is too short; create one with at least 2048 bits",
@@ -32,15 +34,14 @@ class Files(Protocol):
     def mutual(self) -> bool: ...
 
 
-def names_in(tls: Files, contents: Contents) -> tuple[list[str], list[str]]:
-    """Return the DNS names and the IP addresses in the certificate; :class:`TLSError` when a file is not
-    valid.
+def names_in(tls: Files, contents: Contents) -> Findings:
+    """Return the names and dates of the certificate; raise :class:`TLSError` when a file is not valid.
 
     ``contents`` are the contents of the files. OpenSSL reads the certificate and the key from the files
     again.
     """
     server, client = (_context(tls, contents, server_side=server_side) for server_side in (True, False))
-    return _read_names(server, client, tls)
+    return _try_handshake(server, client, tls)
 
 
 def _context(tls: Files, contents: Contents, *, server_side: bool) -> ssl.SSLContext:
@@ -83,8 +84,8 @@ def _trust(context: ssl.SSLContext, field: str, path: Path, pem: bytes) -> None:
         raise TLSError(field, f"{os.fspath(path)} holds no certificate in PEM, or part of one") from error
 
 
-def _read_names(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files) -> tuple[list[str], list[str]]:
-    """Return the names in the certificate, read in a TLS handshake between two ends in this process.
+def _try_handshake(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files) -> Findings:
+    """Return the names and dates of the certificate, read in a TLS handshake within this process.
 
     The handshake fails now if peers with the same ``ca`` would reject the certificate later.
     """
@@ -106,7 +107,8 @@ def _read_names(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files) -> t
         ) from error
     except ssl.SSLError as error:
         raise TLSError("certificate", f"{os.fspath(tls.certificate)}: {error.reason}") from error
-    if (unsupported := find_unsupported(_verified_chain(dialled))) is not None:
+    chain = _verified_chain(dialled)
+    if (unsupported := find_unsupported(chain)) is not None:
         field, problem = unsupported
         raise TLSError(field, f"{os.fspath(getattr(tls, field))} {problem}")
     found: Mapping[str, Any] = dialled.getpeercert() or {}
@@ -114,6 +116,8 @@ def _read_names(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files) -> t
     return (
         [name for kind, name in names if kind == "DNS"],
         [name for kind, name in names if kind == "IP Address"],
+        *(("certificate", *read_validity(one)) for one in chain[:-1] or chain),
+        ("ca", *read_validity(chain[-1])),
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import threading
+import time
 from collections import Counter
 from typing import Any
 
@@ -16,6 +17,14 @@ RELOADED = "certificates reloaded"
 """The event in the log when new files are in use."""
 REFUSED = "certificates rejected"
 """The event in the log when new files are not valid. The last valid ones stay in use."""
+EXPIRING = "a certificate expires soon"
+"""The event in the log when a certificate is in the last quarter of its life, and within ``NOTICE``."""
+EXPIRED = "a certificate has expired"
+"""The event in the log when peers refuse new connections for that reason."""
+
+DAY = 86400.0
+NOTICE = 30 * DAY
+"""The most seconds before an expiry at which the warnings begin."""
 
 
 class Credentials:
@@ -35,12 +44,37 @@ class Credentials:
         self._refused = self._fingerprints
         self._newest = self._served = self._dialled = load(tls)
         self._channel = self._for_channels()
+        self._next_warning = 0.0
 
     def require_host(self, host: str) -> None:
         """Require from now on that the certificate names this host, because peers that connect to it do."""
         with self._lock:
             self._host = host
             self._check(self._newest)
+
+    def check_expiry(self) -> None:
+        """Warn if the member's certificate, or an authority above it, expires soon. Call this regularly."""
+        now = time.time()
+        with self._lock:
+            if _find_expiring(self._newest, now) is None:
+                return
+            # a quiet member opens no connection, and would not notice that the files were renewed
+            self._reload_if_changed()
+            if (expiring := _find_expiring(self._newest, now)) is None:
+                return
+            self._stats["certificates_expiring"] += 1
+            if now < self._next_warning:
+                return
+            end, field = expiring
+            self._next_warning = min(now + DAY, end) if now < end else now + DAY
+        fields = {
+            "certificate": os.fspath(getattr(self.tls, field)),
+            "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(end)),
+        }
+        if now < end:
+            log.warning(EXPIRING, **fields, consequence="renew it, or connections will fail")
+        else:
+            log.error(EXPIRED, **fields, consequence="new connections fail until it is renewed")
 
     def server(self) -> grpc.ServerCredentials:
         """Return the credentials of a server, which uses the newest certificate for each handshake."""
@@ -94,6 +128,8 @@ class Credentials:
                 log.warning(REFUSED, reason=str(problem), consequence="the last good ones stay in use")
         else:
             self._fingerprints = self._refused = seen
+            if found.validity != self._newest.validity:
+                self._next_warning = 0.0
             self._newest = found
             self._stats["certificates_reloaded"] += 1
             log.info(RELOADED, certificate=os.fspath(self.tls.certificate))
@@ -119,6 +155,13 @@ def describe_names(names: frozenset[Name]) -> str:
     shown = sorted(map(str, names))
     more = f" and {len(shown) - 8} more" if len(shown) > 8 else ""
     return ", ".join(shown[:8]) + more or "no host"
+
+
+def _find_expiring(found: Material, now: float) -> tuple[float, str] | None:
+    """Return the end and the field of the first certificate to expire, if it is time to warn."""
+    # tools renew when a third of the life is left, so a certificate of one day is no reason to warn at once
+    due = [(end, field) for field, start, end in found.validity if end - now < min(NOTICE, (end - start) / 4)]
+    return min(due, default=None)
 
 
 def _for_server(found: Material) -> grpc.ServerCertificateConfiguration:

@@ -1,4 +1,4 @@
-"""The certificates of members, in files, and the names in them."""
+"""The certificates of members, from files or from a shared secret, and the names in them."""
 
 from __future__ import annotations
 
@@ -7,22 +7,26 @@ import os
 from collections.abc import Iterable
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import Literal, overload
 
 from rapid.arguments import is_misread_as_flag
 from rapid.errors import WITHOUT_SSL, TLSError
+from rapid.parsing import unquote
+from rapid.transport import secret as shared
 
+Fingerprint = tuple[int, ...] | None
 Name = str | IPv4Address | IPv6Address
 """A subject alternative name. An address that is written as a DNS name does not count as one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TLS:
-    """Encryption and authentication between members, from PEM files: ``Cluster(..., tls=TLS(...))``.
+    """Encryption and authentication between members: ``Cluster(..., tls=TLS.from_secret(secret))``.
 
-    The certificate must name the host of the endpoint that the others reach this member by, and be valid for
-    a server and, with ``mutual``, for a client. The files are checked whenever a connection is made, and read
-    again when one has changed. New files that do not fit together are logged and counted, and the last valid
-    ones stay in use.
+    The constructor takes PEM files instead of a secret. The certificate must name the host of the endpoint
+    that the others reach this member by, and be valid for a server and, with ``mutual``, for a client. The
+    files are checked whenever a connection is made, and read again when one has changed. New files that do
+    not fit together are logged and counted, and the last valid ones stay in use.
 
     Raises:
         TLSError: An option is not valid, or the files do not fit together. The error names the field.
@@ -44,6 +48,11 @@ class TLS:
     """The one name that every member's certificate has; it is checked in place of the host that was
     dialled."""
 
+    @property
+    def uses_secret(self) -> bool:
+        """Whether the certificates are derived from a secret. The three paths name no files then."""
+        return isinstance(self, SecretTLS)
+
     def __post_init__(self) -> None:
         for field in ("ca", "certificate", "key"):
             value = getattr(self, field)
@@ -61,10 +70,68 @@ class TLS:
                 raise TLSError("server_name", f"{self.server_name!r} is not a DNS name")
         load(self)
 
+    @staticmethod
+    def from_secret(secret: str | bytes, *also_accepted: str | bytes) -> TLS:
+        """Return mutual TLS between all processes that know a secret. Needs the extra ``tls``.
+
+        The member derives an authority from ``secret``, and issues itself a certificate that never expires.
+        The keys stay in memory.
+
+        Args:
+            secret: At least 32 random characters or bytes, as from ``openssl rand -hex 32``. Text is read as
+                ``RAPID_SECRET`` is: spaces around it do not matter, and further secrets may follow a comma.
+            also_accepted: Other secrets that peers may use, during a rotation.
+
+        Raises:
+            TLSError: A secret is weak or empty, or the package ``cryptography`` is missing.
+        """
+        return _from_secrets("secret", shared.parse_secrets("secret", [secret, *also_accepted]))
+
+    @staticmethod
+    def from_secret_file(path: str | os.PathLike[str]) -> TLS:
+        """Return :meth:`from_secret` for a file with one secret on each line; the member uses the first.
+
+        The file is read again when it has changed, so a rotation needs no restart. If the new contents are
+        not valid, they are logged and counted, and the previous secrets stay in use.
+
+        Raises:
+            TLSError: The file cannot be read, or a secret is weak.
+        """
+        return _from_file("secret_file", path)
+
+    @overload
+    @staticmethod
+    def from_environment(*, required: Literal[True] = True) -> TLS: ...
+    @overload
+    @staticmethod
+    def from_environment(*, required: bool) -> TLS | None: ...
+    @staticmethod
+    def from_environment(*, required: bool = True) -> TLS | None:
+        """Return :meth:`from_secret` for ``RAPID_SECRET``, or for the file in ``RAPID_SECRET_FILE``.
+
+        Args:
+            required: Whether it is an error if neither variable is set. Otherwise the result is None then.
+
+        Raises:
+            TLSError: Both variables are set, or the secret is missing, empty or weak.
+        """
+        text, path = os.environ.get(shared.VARIABLE), os.environ.get(shared.FILE_VARIABLE)
+        if text and path:
+            raise TLSError(shared.VARIABLE, f"{shared.FILE_VARIABLE} is set too; unset one of them")
+        # an empty variable is refused, since a failed `$(cat ...)` must not leave the port open
+        if text is not None and not path:
+            return _from_secrets(shared.VARIABLE, shared.parse_secrets(shared.VARIABLE, [text]))
+        if path is not None:
+            return _from_file(shared.FILE_VARIABLE, os.path.expanduser(unquote(path)))
+        if required:
+            problem = f"not set, nor is {shared.FILE_VARIABLE}; all members need the same secret"
+            raise TLSError(shared.VARIABLE, f"{problem}; {shared.ADVICE}")
+        return None
+
 
 @dataclass(frozen=True, slots=True, repr=False, eq=False)
 class Material:
-    """The contents of the files at one time, found to fit together."""
+    """The certificates and the key at one time, found to fit together."""
 
     ca: bytes
     """The authorities' certificates."""
@@ -74,10 +141,57 @@ class Material:
     """The private key."""
     names: frozenset[Name]
     """The host names and addresses in the certificate."""
+    validity: tuple[tuple[str, float, float], ...] = ()
+    """The field, the start and the end (Unix times) of each certificate in the chain that can expire."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+class SecretTLS(TLS):
+    """A :class:`TLS` that is derived from secrets. It keeps the certificates, and not the secrets."""
+
+    material: Material
+    file: str | None
+    """The file to read again when it changes."""
+    fingerprint: Fingerprint
+    """The fingerprint that the file had before ``material`` was derived."""
+
+    def __post_init__(self) -> None:
+        """Check nothing: there are no PEM files."""
+
+    def __repr__(self) -> str:
+        return "TLS.from_secret(...)" if self.file is None else f"TLS.from_secret_file({self.file!r})"
+
+
+def _from_secrets(
+    field: str, secrets: list[bytes], file: str | None = None, fingerprint: Fingerprint = None
+) -> SecretTLS:
+    derived = f"<derived from {file or 'a secret'}>"
+    return SecretTLS(
+        ca=derived,
+        certificate=derived,
+        key=derived,
+        server_name=shared.SERVER_NAME,
+        material=Material(*shared.derive_certificates(field, secrets), frozenset([shared.SERVER_NAME])),
+        file=file,
+        fingerprint=fingerprint,
+    )
+
+
+def _from_file(field: str, given: object) -> SecretTLS:
+    if not isinstance(given, str | os.PathLike) or not (path := os.fspath(given)):
+        raise TLSError(field, "expected the path of a file with the secret")
+    fingerprint = _fingerprint(path)
+    secrets = shared.read_secrets(field, path)
+    # a pipe, as from `<(vault read ...)`, can be read only once
+    return _from_secrets(field, secrets, os.path.abspath(path) if os.path.isfile(path) else None, fingerprint)
 
 
 def load(tls: TLS) -> Material:
     """Read the files; raise :class:`TLSError` when they cannot be used, or are just being replaced."""
+    if isinstance(tls, SecretTLS):
+        if tls.file is None or _fingerprint(tls.file) == tls.fingerprint:
+            return tls.material
+        return _from_file("secret_file", tls.file).material
     try:
         # it needs ssl, and members without TLS do without
         from rapid.transport.certificates import names_in
@@ -86,24 +200,26 @@ def load(tls: TLS) -> Material:
             raise
         raise TLSError("tls", f"certificates cannot be checked: {WITHOUT_SSL}") from missing
     before = _read(tls)
-    names = names_of(*names_in(tls, before))
+    dns, addresses, *validity = names_in(tls, before)
     # OpenSSL takes the chain and the key from their files only, and may have read something else
     if _read(tls) != before:
         raise TLSError("certificate", "the files changed while they were read")
-    return Material(*before, names)
+    return Material(*before, names_of(dns, addresses), tuple(validity))
 
 
-def fingerprint_files(tls: TLS) -> tuple[tuple[int, ...] | None, ...]:
+def fingerprint_files(tls: TLS) -> tuple[Fingerprint, ...]:
     """Return fingerprints of the TLS files; None stands for a missing file."""
+    if isinstance(tls, SecretTLS):
+        return () if tls.file is None else (_fingerprint(tls.file),)
+    return _fingerprint(tls.ca), _fingerprint(tls.certificate), _fingerprint(tls.key)
 
-    def stamp(path: str | os.PathLike[str]) -> tuple[int, ...] | None:
-        try:
-            found = os.stat(path)
-        except OSError:
-            return None
-        return found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
 
-    return stamp(tls.ca), stamp(tls.certificate), stamp(tls.key)
+def _fingerprint(path: str | os.PathLike[str]) -> Fingerprint:
+    try:
+        found = os.stat(path)
+    except (OSError, ValueError):
+        return None
+    return found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
 
 
 def name_of(host: str) -> Name:

@@ -1,0 +1,165 @@
+"""Reads shared secrets, refuses weak ones, and derives certificates from them, in memory only.
+
+No error of this module quotes a secret, because errors end up in logs.
+"""
+
+from __future__ import annotations
+
+import codecs
+import hashlib
+import os
+import re
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from rapid.errors import TLSError
+from rapid.parsing import decode, trim
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+VARIABLE = "RAPID_SECRET"
+FILE_VARIABLE = "RAPID_SECRET_FILE"
+SERVER_NAME = "rapid.internal"
+"""The name in every derived certificate. Whoever has the secret can issue any name, so none is a proof."""
+MIN_LENGTH = 32
+SECRETS_LIMIT = 8
+"""Each secret costs a key derivation, and a rotation needs two."""
+FILE_LIMIT = 1 << 16
+ADVICE = "create one with: openssl rand -hex 32"
+
+_WRAPPING = "\"'`[]\u201c\u201d\u2018\u2019"
+"""Quotation marks and list brackets, which ``docker --env-file`` and templates leave around a value."""
+_WORD = rb"(?<![A-Za-z0-9])(?:[A-Z]?[a-z]{2,12}|[A-Z]{3,12})(?![A-Za-z0-9])"
+
+
+def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
+    """Return the secrets in these values, in order. Raises :class:`TLSError` when one is weak or missing."""
+    secrets = [secret for value in values for secret in _split(field, value)]
+    for number, secret in enumerate(secrets, 1):
+        if weakness := _find_weakness(secret):
+            which = f"secret {number} of {len(secrets)}" if len(secrets) > 1 else "the secret"
+            separators = " (commas, spaces and line breaks separate secrets)" * (len(secrets) > len(values))
+            raise TLSError(field, f"{which} is too weak{separators}: {weakness}; {ADVICE}")
+    secrets = list(dict.fromkeys(secrets))
+    if len(secrets) > SECRETS_LIMIT:
+        raise TLSError(field, f"{len(secrets)} secrets are more than {SECRETS_LIMIT}; remove the old ones")
+    return secrets
+
+
+def read_secrets(field: str, path: str) -> list[bytes]:
+    """Return the secrets in a text file. Raises :class:`TLSError`."""
+    try:
+        with open(path, "rb") as file:
+            data = file.read(FILE_LIMIT + 1)
+    except (OSError, ValueError) as error:
+        reason = getattr(error, "strerror", None) or "not a valid path"
+        if _resembles_secret(path):
+            problem = f"cannot read the file ({reason}); give a path here, or the secret itself in {VARIABLE}"
+            raise TLSError(field, problem) from None
+        raise TLSError(field, f"cannot read {path}: {reason}") from None
+    if len(data) > FILE_LIMIT:
+        raise TLSError(field, f"{path} is larger than {FILE_LIMIT} bytes; expected one secret on each line")
+    try:
+        return parse_secrets(field, [decode(data, strict=False)])
+    except TLSError as error:
+        raise TLSError(field, f"{path}: {error.problem}") from None
+    except ValueError:
+        raise TLSError(field, f"{path}: the secret is not text; {ADVICE}") from None
+
+
+def derive_certificates(field: str, secrets: Sequence[bytes]) -> tuple[bytes, bytes, bytes]:
+    """Return, in PEM, an authority for each secret, a new certificate from the first one, and its key."""
+    try:
+        from cryptography.hazmat.primitives import serialization
+        from cryptography.hazmat.primitives.asymmetric import ec, ed25519
+        from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+    except ImportError as missing:
+        problem = "a secret needs the package 'cryptography'; pip install 'rapid-membership[tls]'"
+        raise TLSError(field, problem) from missing
+
+    # Members of all releases must derive the same authority: never change these parameters or its name.
+    # scrypt slows the guessing of a poor secret, which anyone who has seen a certificate can do offline.
+    seeds = [Scrypt(b"rapid-membership authority 1", 32, n=2**14, r=8, p=1).derive(each) for each in secrets]
+    authorities = [ed25519.Ed25519PrivateKey.from_private_bytes(seed) for seed in seeds]
+    # gRPC verifies signatures of Ed25519, but completes no handshake with such a key
+    key = ec.generate_private_key(ec.SECP256R1())
+    return (
+        b"".join(_issue(authority, None) for authority in authorities),
+        _issue(authorities[0], key.public_key()),
+        key.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        ),
+    )
+
+
+def _issue(authority: Ed25519PrivateKey, member: EllipticCurvePublicKey | None) -> bytes:
+    """Return the certificate of a member's key, or that of the authority itself."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives.serialization import Encoding
+    from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+    # verifiers find an authority by its name, so those of two secrets need different ones
+    issuer = f"rapid {hashlib.sha256(authority.public_key().public_bytes_raw()).hexdigest()[:32]}"
+    builder = x509.CertificateBuilder(
+        issuer_name=x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, issuer)]),
+        subject_name=x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, SERVER_NAME if member else issuer)]),
+        public_key=member or authority.public_key(),
+        serial_number=x509.random_serial_number(),
+        # an expiry would protect nothing, since the secret issues new ones; and no clock has to be right
+        not_valid_before=datetime(1970, 1, 1, tzinfo=UTC),
+        not_valid_after=datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC),
+    ).add_extension(x509.BasicConstraints(ca=not member, path_length=None if member else 0), critical=True)
+    if member:
+        usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+        builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(SERVER_NAME)]), False)
+    return builder.sign(authority, None).public_bytes(Encoding.PEM)
+
+
+def _split(field: str, value: object) -> list[bytes]:
+    """Return the secrets in one value. Code, variables and files share this syntax, so that they agree."""
+    if isinstance(value, bytes | bytearray):
+        text = bytes(value).removeprefix(codecs.BOM_UTF8)
+        if not re.fullmatch(rb"[ -~\t\r\n]*", text):
+            return [bytes(value)]
+        value = text.decode()
+    if isinstance(value, os.PathLike):
+        raise TLSError(field, "got a path; use TLS.from_secret_file() for a file")
+    if not isinstance(value, str):
+        got = "None" if value is None else f"a value of type {type(value).__name__}"
+        raise TLSError(field, f"got {got}; expected the secret as str or bytes; {ADVICE}")
+    text_only = re.sub(r"(?<![^\s,])#.*", "", trim(value))
+    words = [word for part in re.split(r"[\s,]+", text_only) if (word := trim(part).strip(_WRAPPING))]
+    if not words:
+        comment = " (# begins a comment)" * ("#" in value)
+        raise TLSError(field, f"the secret is empty{comment}; {ADVICE}")
+    if any(word.upper().startswith(f"{VARIABLE}=") for word in words):
+        raise TLSError(field, f"expected only the secret, without '{VARIABLE}=' before it")
+    if not all(word.isascii() and word.isprintable() for word in words):
+        raise TLSError(field, f"the secret has characters other than printable ASCII; {ADVICE}")
+    return [word.encode() for word in words]
+
+
+def _find_weakness(secret: bytes) -> str | None:
+    """Return why a secret is easy to guess. This finds what people type; it cannot prove randomness."""
+    if len(secret) < MIN_LENGTH:
+        return f"it is shorter than {MIN_LENGTH} characters"
+    # a word counts as one character, and a character that continues a run or a repetition as none
+    rest = re.sub(_WORD, b"w", secret)
+    unpredictable = sum(
+        not (rest[at : at + 3] in rest[: at + 2] or (b - a == c - b and abs(c - b) <= 1))
+        for at, (a, b, c) in enumerate(zip(rest, rest[1:], rest[2:], strict=False))
+    )
+    if unpredictable < MIN_LENGTH // 2 + 2 or len(set(secret)) < 8:
+        return "it consists of words, runs or repetitions"
+    return None
+
+
+def _resembles_secret(path: str) -> bool:
+    """Return whether a path that cannot be read may be a secret that was given in the wrong place."""
+    folder = os.path.dirname(path)
+    in_folder = folder != os.sep and os.path.isdir(folder)
+    return not in_folder and _find_weakness(os.fsencode(path)) is None
