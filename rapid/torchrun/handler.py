@@ -37,6 +37,8 @@ class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent w
         if not logging.getLogger().handlers:  # torchrun configures only its own loggers
             logger.addHandler(handler := logging.StreamHandler())
             handler.setFormatter(logging.Formatter("rapid: %(levelname)s: %(message)s"))
+        if options.ignores_secret:
+            logger.warning("the secret in the environment is ignored: tls_ca takes precedence")
         if len(options.seeds) < 3:
             logger.warning("with fewer than 3 endpoints, their failure keeps new nodes from joining this job")
         self._options, self._loop = options, asyncio.new_event_loop()

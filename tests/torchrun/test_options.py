@@ -1,5 +1,6 @@
 """The options of the torchrun backend, and its entry point."""
 
+import secrets
 import tomllib
 from pathlib import Path
 
@@ -51,6 +52,39 @@ def test_an_invalid_option_is_named(conf, message):
 def test_endpoints_are_separated_by_commas_only():
     with pytest.raises(EndpointError, match="not a list"):
         Options("job", "a:1;b:2", (1, 1), {})
+
+
+@pytest.mark.parametrize(
+    ("typed", "message"),
+    [
+        ("$MASTER_ADDR:29400", "placeholder"),
+        ("$(MASTER_ADDR)", "placeholder"),
+        ("a,{{ master }}", "placeholder"),
+        ("%MASTER_ADDR%:29400", "punctuation"),
+        ("`hostname`", "punctuation"),
+        ('"a,b', "quotation marks"),
+        ("a;b", "commas|not a list"),
+        ("node[1-3]", "invalid"),
+    ],
+)
+def test_an_endpoint_that_no_host_can_have_is_refused(typed, message):
+    with pytest.raises(EndpointError, match=message):
+        Options("job", typed, (1, 1), {})
+
+
+@pytest.mark.parametrize("typed", ['"a,b_1.c:1"', "'a', 'b_1.c:1'", "\ufeffa,a:7400,b_1.c:1\r\n"])
+def test_quotation_marks_around_endpoints_do_not_matter(typed):
+    assert Options("job", typed, (1, 1), {}).seeds == [Endpoint("a", 7400), Endpoint("b_1.c", 1)]
+
+
+def test_the_secret_comes_from_the_environment_or_a_file_and_never_from_an_argument(monkeypatch, tmp_path):
+    monkeypatch.setenv("RAPID_SECRET", secret := secrets.token_hex(32))
+    assert Options("job", "a", (1, 1), {}).member["tls"].uses_secret
+    (path := tmp_path / "secret").write_text(secret)
+    assert str(path) in repr(Options("job", "a", (1, 1), {"secret_file": str(path)}).member["tls"])
+    with pytest.raises(SettingsError, match="set RAPID_SECRET") as caught:
+        Options("job", "a", (1, 1), {"secret": secret})
+    assert secret not in str(caught.value)
 
 
 def test_the_entry_point_loads_nothing_of_the_library():
