@@ -88,6 +88,7 @@ COUNTERS: Final[dict[str, str]] = {
     "handshakes_failed": "TLS handshakes that this member began and that failed.",
     "certificates_reloaded": "Times that new certificate files came into use.",
     "certificates_rejected": "Times that new certificate files were invalid and the last good ones stayed.",
+    "certificates_expiring": "Checks, one every 5 s, that found a certificate near or past its expiry.",
     # the application
     "callbacks_failed": "Callbacks of subscribers that raised.",
     "exclusive_overruns": "Functions of exclusive work that went on after their lease had ended.",

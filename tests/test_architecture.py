@@ -38,7 +38,7 @@ ALLOWED = {
     "log_thread": set[str](),
     "log": {"log_thread"},
     "parsing": {"errors", "durations", "overlay"},
-    "transport": PLAIN | BELOW | {"deprecated", "proto", "log"},
+    "transport": PLAIN | BELOW | {"deprecated", "proto", "log", "parsing"},
     "runtime": PLAIN | BELOW | {"parsing", "views", "proto", "transport", "log", "log_thread"},
 }
 """Which layers a layer may import, besides itself. The others may import anything, but not in a circle."""

@@ -45,7 +45,8 @@ class Options(NodeOptions):
         if self.health_check is not None:
             require_callable("health_check", self.health_check, "an async function of a member")
         if self.tls is not None and not hasattr(self.tls, "certificate"):
-            raise SettingsError("tls", f"{self.tls!r} is not a TLS; give one, with the files of certificates")
+            shown = "a secret or a path" if isinstance(self.tls, str | bytes) else repr(self.tls)
+            raise SettingsError("tls", f"{shown} is not a TLS; give one, such as TLS.from_secret(secret)")
         if self.state is not None and not (self.state and isinstance(self.state, str | os.PathLike)):
             raise SettingsError("state", f"{self.state!r} is not a path; give that of a file")
         require_bool("votes", self.votes)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import logging
+import os
 from collections import Counter
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from operator import attrgetter
@@ -186,7 +188,13 @@ class Transport:
         except RuntimeError as error:
             raise BindError(f"cannot listen on {listen}: {error}") from error
         if self.tls is None and not _is_loopback(listen.host):
-            log.warning(PLAINTEXT, listen=str(listen), consequence="whoever reaches it can join and alert")
+            consequence = "whoever reaches it can join and alert"
+            if os.environ.get("RAPID_SECRET") or os.environ.get("RAPID_SECRET_FILE"):
+                # the operator believes the port to be protected
+                consequence += "; the secret in the environment needs tls=rapid.TLS.from_environment()"
+                log.report(logging.WARNING, PLAINTEXT, listen=str(listen), consequence=consequence)
+            else:
+                log.warning(PLAINTEXT, listen=str(listen), consequence=consequence)
         return Endpoint(listen.host, port)
 
     async def serve(self, me: Endpoint) -> None:
@@ -407,6 +415,8 @@ class Transport:
         if 2 * len(self._inbound) < self.capacity.inbound:
             self._logged.discard(CROWDED)
         self._failures = {to: failure for to, failure in self._failures.items() if failure[0] > long_ago}
+        if self._credentials is not None:
+            self._credentials.check_expiry()
         self._sweep = loop.call_later(min(IDLE_TIMEOUT / 4, FIRST_FRAME_TIMEOUT / 2), self._sweep_idle)
 
 

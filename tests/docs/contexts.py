@@ -8,6 +8,7 @@ block runs. It may put names into ``bench.names`` and enter what has to last unt
 from __future__ import annotations
 
 import os
+import secrets
 from collections.abc import Awaitable, Callable
 from typing import Any
 from unittest import mock
@@ -31,6 +32,17 @@ async def a_cluster_with_tls(bench: PageRunner) -> None:
         verify_address=True,
     )
     await _member(bench, bench.address("10.0.0.5:7400"), tls=tls)
+
+
+async def a_secret(bench: PageRunner) -> None:
+    """The variable RAPID_SECRET is set."""
+    bench.stack.enter_context(mock.patch.dict(os.environ, RAPID_SECRET=secrets.token_hex(32)))
+
+
+async def a_cluster_with_a_secret(bench: PageRunner) -> None:
+    """RAPID_SECRET is set, and a member that uses it runs at 10.0.0.5:7400."""
+    await a_secret(bench)
+    await _member(bench, bench.address("10.0.0.5:7400"), tls=rapid.TLS.from_environment())
 
 
 async def a_shell_with_seeds(bench: PageRunner) -> None:
