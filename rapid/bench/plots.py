@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from rapid.bench.experiments import COLD, NOISE
 from rapid.bench.results import FAULTS
-from rapid.bench.runs import Run
+from rapid.bench.runs import Process, Run
 from rapid.bench.sections import Cell, Section
 from rapid.bench.store import OK
 from rapid.bench.tables import find_title
@@ -53,6 +53,13 @@ BEGIN = {
     "churn": "restart",
     **dict.fromkeys((*FAULTS, *NOISE), "struck"),
 }
+_EVENTS = {
+    "bootstrap": "all began to join",
+    COLD: "the first process started",
+    "crash": "the kill",
+    "freeze": "the freeze",
+    "churn": "the first restart",
+}
 _WIDE = 20
 """The ratio of the largest to the smallest time above which the axis is logarithmic."""
 
@@ -67,7 +74,7 @@ def plots(section: Section) -> Iterator[Plot]:
     if any(cell.column(name) for cell in section.cells for name in OVER_SIZES.get(experiment, ())):
         yield _over_sizes(section, OVER_SIZES[experiment])
     if experiment in BEGIN and (shown := list(_first_runs(section))):
-        yield _reports(shown, BEGIN[experiment])
+        yield _view_sizes(shown, BEGIN[experiment])
 
 
 def _distributions(section: Section, what: str) -> Plot:
@@ -136,34 +143,72 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
     )
 
 
-def _reports(shown: list[Run], begin: str) -> Plot:
-    """Plot every view that any process reported, with one panel per system."""
-    figure = create_figure(max(6.0, 3.2 * len(shown)), 3.0)
-    panels = figure.subplots(1, len(shown), sharey=True, squeeze=False)[0]
-    for panel, run in zip(panels, shown, strict=True):
-        moment = run.at(begin)
-        assert moment is not None, "only such runs are shown"
-        for is_faulty, color in ((False, "C0"), (True, "C3")):
-            points = [
-                (at - moment.at, size)
-                for process in run.members()
-                if (process.role == FAULTY) == is_faulty
-                for at, size in process.views
-                if at >= moment.at
-            ]
-            times, sizes = [at for at, _ in points], [size for _, size in points]
-            panel.plot(times, sizes, ".", markersize=3, rasterized=True, color=color)
+def _view_sizes(shown: list[Run], begin: str) -> Plot:
+    """Plot the size of each process's view over time, with one panel per system on the same axes."""
+    experiment, columns = shown[0].experiment, min(len(shown), 3)
+    rows = -(-len(shown) // columns)
+    figure = create_figure(max(6.0, 3.8 * columns), 3.0 * rows)
+    panels = figure.subplots(rows, columns, sharex=True, sharey=True, squeeze=False).flatten()
+    # the margins show the sizes before the event and after the last change
+    length = max(_measure_length(run, begin) for run in shown)
+    start, end = -0.08 * length, 1.12 * length
+    for panel, run in zip(panels, shown, strict=False):
+        zero = _find_time(run, begin)
+        # the faulty member comes last, so that no other line hides it
+        for process in sorted(run.members(), key=lambda process: process.role == FAULTY):
+            times, sizes = trace_sizes(process, zero, start, end, joins=experiment in ("bootstrap", COLD))
+            color, alpha = ("C3", 1.0) if process.role == FAULTY else ("C0", max(0.08, run.nodes**-0.5))
+            panel.step(times, sizes, where="post", color=color, alpha=alpha, linewidth=1.4, rasterized=True)
+            panel.plot(times[1:-1], sizes[1:-1], ".", color=color, markersize=4, rasterized=True)
+        for name in (begin, "healed"):
+            for moment in (moment for moment in run.moments if moment.name == name):
+                panel.axvline(moment.at - zero, color="0.4", linestyle=":", linewidth=1)
         panel.set_title(run.system, fontsize="medium")
-        panel.set_xlim(left=0)
-        panel.set_ylim(0, 1.05 * run.nodes)
-        panel.set_xlabel("seconds")
-    panels[0].set_ylabel("size of the view")
-    struck = " Red: views of the faulty member." * (shown[0].experiment in FAULTS)
+        panel.tick_params(labelbottom=True)
+        panel.grid(axis="y", color="0.92")
+    for panel in panels[len(shown) :]:
+        panel.set_visible(False)
+    low, high = panels[0].get_ylim()
+    panels[0].set(xlim=(start, end), ylim=(low - 0.5, high + 0.5))
+    panels[0].locator_params(axis="y", integer=True, min_n_ticks=1)
+    figure.supylabel("members in the view", fontsize="medium")
+    figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize="medium")
+    notes = " A process without a view yet is at 0." * (experiment in ("bootstrap", COLD))
+    notes += " Red: the faulty member." * (experiment in FAULTS)
+    notes += " The second dotted line marks the repair." * (begin == "struck")
     return Plot(
         render_svg(figure),
-        f"Every view that any process reported, over the seconds since the moment '{begin}';"
-        f" N = {shown[0].nodes}; one run of each system, the first successful one.{struck}",
+        f"The size of each process's view, with a dot for each new view, since the moment '{begin}';"
+        f" N = {shown[0].nodes}; one run of each system, the first successful one.{notes}",
     )
+
+
+def trace_sizes(
+    process: Process, zero: float, start: float, end: float, *, joins: bool
+) -> tuple[list[float], list[int]]:
+    """Return a process's line from ``start`` to ``end`` or its death, in seconds from ``zero``.
+
+    With ``joins``, the line is at 0 until the first view. Otherwise it begins there.
+    """
+    last = end if process.killed is None else min(end, process.killed - zero)
+    views = [(at - zero, size) for at, size in process.views if at - zero <= last]
+    before = [size for at, size in views if at <= start] or [0] * joins
+    points = [*((start, size) for size in before[-1:]), *(view for view in views if view[0] > start)]
+    points += [(last, size) for _, size in points[-1:]]
+    return [at for at, _ in points], [size for _, size in points]
+
+
+def _measure_length(run: Run, begin: str) -> float:
+    """Return the seconds from the event to the last new view, or to the repair if that is later."""
+    times = [at for process in run.members() for at, _ in process.views]
+    times += [moment.at for moment in run.moments if moment.name == "healed"]
+    return max(0.01, max(times, default=0.0) - _find_time(run, begin))
+
+
+def _find_time(run: Run, name: str) -> float:
+    moment = run.at(name)
+    assert moment is not None, "a successful run has all its moments"
+    return moment.at
 
 
 def _first_runs(section: Section) -> Iterator[Run]:

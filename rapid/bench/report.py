@@ -9,6 +9,7 @@ from pathlib import Path
 
 from rapid.bench.comparison import summary
 from rapid.bench.experiments import EXPERIMENTS
+from rapid.bench.overview import BUSY
 from rapid.bench.plots import plots
 from rapid.bench.progress import followed
 from rapid.bench.runs import load
@@ -103,8 +104,8 @@ _SUMMARY = (
     " next system, and p is the probability of such a lead by chance."
 )
 _HEAD = (
-    "All numbers are medians over the successful runs, with minimum and maximum in brackets. The last column"
-    " is the share of the machine that other programs used: unless it is small, do not trust the times."
+    "All numbers are medians over the successful runs, with minimum and maximum in brackets. The column"
+    f" '{find_title('others_cpu')}' is what other programs used: above {BUSY:g}, distrust the times."
 )
 
 

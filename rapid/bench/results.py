@@ -276,6 +276,17 @@ def _memory(run: Run, moment: Moment) -> Values:
     }
 
 
+def measure_others(run: Run) -> float | None:
+    """Return the percentage of the machine that other programs used in a whole run; None if simulated.
+
+    The pauses count too: a small cluster forms within a few ticks of the kernel's counters, and a large one
+    crowds other programs out while it forms.
+    """
+    if not run.is_real or len(run.moments) < 2:
+        return None
+    return _others(run, run.moments[0].name, run.moments[-1].name).get("others_cpu")
+
+
 def _others(run: Run, begin: str, end: str) -> Values:
     """Return the CPU share of other programs. A large share makes the results unreliable."""
     moments = _between(run, begin, end)

@@ -14,6 +14,7 @@ from rapid.bench.experiments import EXPERIMENTS, NOISE
 from rapid.bench.origin import Origin
 from rapid.bench.peers import named
 from rapid.bench.progress import Progress
+from rapid.bench.runs import Run, load
 from rapid.bench.store import FAILED, INTERRUPTED, MISSING, OK, SPOILED, Plan, Store
 from rapid.bench.testbed import LocalTestbed, Testbed
 from rapid.bench.trial import Trial
@@ -32,7 +33,7 @@ def run_plans(
     current run and stores its measurements so far.
     """
     plans = list(plans)
-    finished = _finished(store, testbed.origin) if resume else set()
+    finished = set(_finished(store, testbed.origin).values()) if resume else set()
     pending = [plan for plan in plans if _sorted(plan) not in finished]
     outcomes = +Counter({STORED: len(plans) - len(pending)})
     with Progress(len(pending)) as progress:
@@ -44,20 +45,31 @@ def run_plans(
     return dict(outcomes)
 
 
-def _finished(store: Store, origin: Origin) -> set[Plan]:
-    """Return the plans that have a result from the same code and machines.
+def load_results(
+    plans: Iterable[Plan], origin: Origin, store: Store, session: int, *, resume: bool
+) -> list[Run]:
+    """Return the runs of a session and, with ``resume``, the stored runs that it skipped."""
+    keys = {key for (key,) in store.rows("select id from runs where session = ?", session)}
+    if resume:
+        asked = set(map(_sorted, plans))
+        keys |= {key for key, plan in _finished(store, origin).items() if plan in asked}
+    return list(load(store, keys))
+
+
+def _finished(store: Store, origin: Origin) -> dict[int, Plan]:
+    """Return the plans that have a result from the same code and machines, by the id of the run.
 
     A failed run is a result: repeating it until it succeeds would bias the figures.
     """
     sessions = {key for key, other in store.origins().items() if _conditions(other) == _conditions(origin)}
     found = store.records(
-        "select session, experiment, system, version, nodes, number, options from runs"
+        "select id, session, experiment, system, version, nodes, number, options from runs"
         " where outcome in (?, ?)",
         OK,
         FAILED,
     )
     return {
-        _sorted(Plan(options=tuple(json.loads(record.pop("options")).items()), **record))
+        record.pop("id"): _sorted(Plan(options=tuple(json.loads(record.pop("options")).items()), **record))
         for record in found
         if record.pop("session") in sessions
     }

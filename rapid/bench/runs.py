@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from rapid.bench.origin import Origin
@@ -86,8 +86,8 @@ class Run:
         return {size for process in self.members() for at, size in process.views if at >= after}
 
 
-def load(store: Store) -> Iterator[Run]:
-    """Yield all runs, oldest first."""
+def load(store: Store, only: Container[int] | None = None) -> Iterator[Run]:
+    """Yield all runs, or those with these ids, oldest first."""
     origins = store.origins()
     found = store.records(
         "select id, session, experiment, system, version, nodes, number, options, variant, outcome, problem"
@@ -95,6 +95,8 @@ def load(store: Store) -> Iterator[Run]:
     )
     for record in found:
         key, origin = record.pop("id"), origins[record.pop("session")]
+        if only is not None and key not in only:
+            continue
         record["measurements"] = dict(store.rows("select name, value from measurements where run = ?", key))
         yield Run(origin=origin, processes=_processes(store, key), moments=_moments(store, key), **record)
 

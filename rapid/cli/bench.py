@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import re
 import signal
 import sys
 import tempfile
@@ -17,14 +18,16 @@ from rapid.bench import calibration, comparison, matrix
 from rapid.bench import report as reports
 from rapid.bench.commit import export
 from rapid.bench.experiments import COLD, EXPERIMENTS, GROUPS
+from rapid.bench.overview import format_overview, warn_of_others
 from rapid.bench.peers import PEERS, Peer, named
 from rapid.bench.progress import followed
-from rapid.bench.runner import run_plans
+from rapid.bench.runner import load_results, run_plans
 from rapid.bench.runs import Run, load
+from rapid.bench.sections import sections
 from rapid.bench.store import FAILED, MISSING, SPOILED, Store
 from rapid.bench.testbed import open_testbed
 from rapid.errors import RapidError
-from rapid.parsing import duration
+from rapid.parsing import duration, split_list
 from rapid.simulation import Processors
 
 FILE = Path("bench.sqlite")
@@ -43,7 +46,9 @@ def configure(parser: argparse.ArgumentParser) -> None:
     )
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     _configure_run(
-        commands.add_parser("run", help="run experiments", description="Run experiments and store results.")
+        commands.add_parser(
+            "run", help="run experiments", description="Run experiments, and store and print results."
+        )
     )
     report = commands.add_parser(
         "report",
@@ -228,11 +233,23 @@ def _run(args: argparse.Namespace) -> int:
         logs = args.db.with_name(f"{args.db.stem}-logs")
         testbed = stack.enter_context(open_testbed(asked.peers, args.inventory, exported, logs))
         session = store.session(testbed.origin)
-        outcomes = run_plans(asked.plans(), asked.limit, testbed, store, session, resume=args.resume)
+        try:
+            outcomes = run_plans(asked.plans(), asked.limit, testbed, store, session, resume=args.resume)
+        finally:
+            # also after Ctrl-C or the loss of a host, for the runs so far
+            _print_results(load_results(asked.plans(), testbed.origin, store, session, resume=args.resume))
     print(", ".join(f"{count} {outcome}" for outcome, count in outcomes.items()), f"in {args.db}")
     for name, problem in testbed.missing.items():
         print(f"{MISSING}: {name}: {problem}", file=sys.stderr)
     return 1 if FAILED in outcomes or SPOILED in outcomes else 0
+
+
+def _print_results(runs: Sequence[Run]) -> None:
+    found = sections(runs, compare_commits=False)
+    if lines := format_overview(found):
+        print("\n".join(["", *lines, ""]), flush=True)
+    if warning := warn_of_others(found):
+        print(f"rapid bench: warning: {warning}", file=sys.stderr)
 
 
 def _experiments(asked: Sequence[str], *, cold: bool) -> list[str]:
@@ -302,7 +319,9 @@ def _report(args: argparse.Namespace) -> int:
 
 
 def _sizes(text: str) -> tuple[int, ...]:
-    sizes = tuple(dict.fromkeys(_positive(part) for part in text.split(",")))
+    if re.search(r"\d,0\d\d", text):
+        raise argparse.ArgumentTypeError(f"{text!r}: commas separate sizes; write 1000, not 1,000")
+    sizes = tuple(dict.fromkeys(map(_positive, split_list(text) or [text])))
     if min(sizes) < 3:
         raise argparse.ArgumentTypeError(
             f"{min(sizes)} is too few: expected at least 3, so that two can agree on a failure"
@@ -320,6 +339,6 @@ def _peers(text: str) -> list[Peer]:
     if text == "all":
         return list(PEERS)
     try:
-        return [named(name) for name in dict.fromkeys(text.split(","))]
+        return [named(name) for name in dict.fromkeys(split_list(text) or [text])]
     except ValueError as problem:
         raise argparse.ArgumentTypeError(str(problem)) from problem
