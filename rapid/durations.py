@@ -90,14 +90,17 @@ def to_seconds(field: str, value: object) -> float | None:
     elif callable(total_seconds := getattr(value, "total_seconds", None)):
         seconds = total_seconds()
     if not isinstance(seconds, int | float) or seconds != seconds:
-        raise SettingsError(
-            field, f"{value!r} is not a number; take one of seconds, a timedelta, or text such as '5m'"
-        )
+        raise _not_a_duration(field, value)
     return seconds
 
 
 def require_seconds(field: str, value: Duration | None) -> float:
     """Return the seconds of an argument for which None has no meaning."""
     if (seconds := to_seconds(field, value)) is None:
-        raise SettingsError(field, "None is not a number; take one of seconds, or text such as '5m'")
+        raise _not_a_duration(field, value)
     return seconds
+
+
+def _not_a_duration(field: str, value: object) -> SettingsError:
+    forms = "90 (seconds), '1m30s' or timedelta(seconds=90)"
+    return SettingsError(field, f"{value!r} is not a number; take one of these forms of a duration: {forms}")

@@ -4,6 +4,8 @@ Run three voters with ``python -m rapid_tooz LISTEN SEED...``. Each process that
 one member without a vote. Locks and leaderships are Rapid's locks; tooz cannot cancel a holder, so call
 ``is_still_owner()`` before a step that cannot be undone. Every process knows the groups, while a membership
 is kept by its own process and ends with it. Capabilities must fit into JSON.
+
+The only option is ``listen``. Between hosts, give all processes the same ``RAPID_SECRET``.
 """
 
 from __future__ import annotations
@@ -12,12 +14,14 @@ import atexit
 import functools
 import hashlib
 import json
+import logging
 import sys
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, ExitStack, suppress
+from difflib import get_close_matches
 from multiprocessing.util import Finalize
 from typing import Any
 
@@ -47,6 +51,16 @@ def lock_name(kind: str, name: bytes | str) -> str:
     return f"{kind}:{text}" if len(text) <= 100 else f"{kind}#{hashlib.sha256(to_bytes(text)).hexdigest()}"
 
 
+def read_listen(options: dict[str, Any]) -> str:
+    """Return the address to listen on. Refuse a misspelling of it, and warn of other options."""
+    for name in sorted(options.keys() - {"listen"}):
+        if get_close_matches(name.lower(), ["listen"], cutoff=0.7) or "listen" in name.lower():
+            raise tooz.ToozError(f"unknown option {name!r}; did you mean 'listen'?")
+        # applications pass options such as timeout to every driver
+        logging.getLogger(__name__).warning("the option %r is ignored; the only option is 'listen'", name)
+    return str(options.get("listen", "127.0.0.1:0"))
+
+
 class Process:
     """The member of this process, and its part of the groups."""
 
@@ -57,9 +71,10 @@ class Process:
         self.holds: dict[ExitStack, None] = {}
         self._changing = threading.Lock()
         settings = rapid.Settings.lan(join_timeout=TIMEOUT, lease=LEASE)
+        tls = rapid.TLS.from_environment(required=False)
         with ExitStack() as stack:
             cluster = stack.enter_context(
-                blocking.Cluster(listen, seeds=seeds, votes=votes, settings=settings)
+                blocking.Cluster(listen, seeds=seeds, votes=votes, settings=settings, tls=tls)
             )
             self.locks = stack.enter_context(blocking.locks(cluster, "tooz"))
             self._peers = stack.enter_context(blocking.messages(cluster, "tooz", self._answer))
@@ -184,7 +199,7 @@ class Driver(coordination.CoordinationDriverCachedRunWatchers):
     def __init__(self, member_id: bytes, parsed_url: Any, options: dict[str, Any]) -> None:
         super().__init__(member_id, parsed_url, options)
         self._seeds, self._me = parsed_url.netloc, to_text(member_id)
-        self._listen = utils.collapse(options).get("listen", "127.0.0.1:0")
+        self._listen = read_listen(utils.collapse(options))
         self._led: dict[bytes, Lock] = {}
 
     def _start(self) -> None:

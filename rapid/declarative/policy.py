@@ -24,6 +24,8 @@ NEAR_MISSES = {
     "MINIMISE": "MAXIMIZE -(...)",
     "MAXIMISE": "MAXIMIZE",
 }
+_MARKS = re.compile(r"""(?P<foreign>#|//|```)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--.*|/\*[\s\S]*?\*/""")
+"""The marks of other languages, and the quotations and comments of SQL, within which they do not count."""
 
 
 class Kind(Enum):
@@ -101,7 +103,18 @@ class Text:
 
 def parse(policy: PolicySource) -> tuple[Statement, ...]:
     """Return the statements of a policy, in order. Raises :class:`PolicyError`."""
-    text = Text(read_policy(policy))
+    source = read_policy(policy)
+    try:
+        return _parse_statements(Text(source))
+    except PolicyError as error:
+        # the words of such a comment cause all kinds of errors, none of which names it
+        if (mark := next((found for found in _MARKS.finditer(source) if found["foreign"]), None)) is None:
+            raise
+        advice = "remove the Markdown fence" if mark[0] == "```" else "begin a comment with --"
+        raise Text(source).error(f"{mark[0]} is not SQL: {advice}", mark.start()) from error
+
+
+def _parse_statements(text: Text) -> tuple[Statement, ...]:
     statements: dict[str, Statement] = {}
     for tokens in _split(text.tokens()):
         statement = _statement(text, tokens)
