@@ -42,6 +42,7 @@ nav:
   - concepts.md
   - limits.md
   - Build:
+      - membership.md
       - workers.md
       - discovery.md
       - leaders-and-shards.md

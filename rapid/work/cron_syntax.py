@@ -43,6 +43,9 @@ def read_cron(text: str) -> tuple[str, str | None]:
             text, "for a period use every=" if rest.startswith("@every") else f"expected one of {aliases}"
         )
     fields = ALIASES.get(rest, rest).split()
+    # a sixth field may be a command, such as /usr/bin/backup
+    if any(field.strip(",-/") != field for field in fields[:5]) or fields[5:6] in (["-"], [","], ["/"]):
+        _refuse(text, "spaces separate the fields; write none beside ',', '-' or '/', as in '0,30 9 * * *'")
     if len(fields) != 5:
         advice = ""
         if len(fields) > 5:  # parsers disagree on where a sixth field for seconds stands

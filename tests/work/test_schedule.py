@@ -334,6 +334,8 @@ async def job(tick, token):
         ({"cron": "0 9 * * *", "timezone": "CEST"}, "not an abbreviation"),
         ({"every": 60, "cron": "* * * * *"}, "not allowed with every"),
         ({"cron": "* * * * * *"}, "expected five fields"),
+        ({"cron": "0, 30 9 * * *"}, "spaces separate the fields"),
+        ({"cron": "0 9 * * mon - fri"}, "spaces separate the fields"),
         ({"cron": "61 * * * *"}, "bad minute"),
         ({"cron": "0 0 */20 * 1L"}, "matches no date"),
         ({"cron": "* * * * *", "timezone": "Berlin"}, "write 'Europe/Berlin'"),
