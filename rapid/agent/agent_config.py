@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 SEEDS = ("seeds", "seed_dns", "seed_srv", "seed_file", "seed_command", "seed_directory")
 """The fields that set the seeds. Only one of them may be used."""
+SECRETS = ("secret", "secret_file")
+"""The fields that set the shared secret. Only one of them may be used."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,6 +52,8 @@ class AgentConfig:
     state: str | None = None
     rejoin: bool = True
     merge: bool | None = None
+    secret: str | None = field(default=None, repr=False)
+    secret_file: str | None = field(default=None, repr=False)  # may be the secret, by mistake
     tls_ca: str | None = None
     tls_certificate: str | None = None
     tls_key: str | None = None
@@ -148,7 +152,14 @@ class AgentConfig:
             for name in ("tls_mutual", "tls_verify_address", "tls_server_name"):
                 if getattr(self, name) != getattr(AgentConfig, name):
                     raise SettingsError(name, "no effect without tls_ca, tls_certificate and tls_key")
-            return None
+            if self.secret and self.secret_file:
+                raise SettingsError("secret_file", "not allowed with secret; give one of them")
+            if self.secret_file:
+                return TLS.from_secret_file(self.secret_file)
+            # an empty one is refused: a failed `$(cat ...)` must not leave the port open
+            if self.secret is not None:
+                return TLS.from_secret(self.secret)
+            return None if self.secret_file is None else TLS.from_secret_file(self.secret_file)
         if not (ca and certificate and key):
             raise SettingsError("tls", "incomplete; give tls_ca, tls_certificate and tls_key together")
         try:

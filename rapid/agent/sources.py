@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from rapid import deprecated
 from rapid.agent import values
-from rapid.agent.agent_config import SEEDS, AgentConfig
+from rapid.agent.agent_config import SECRETS, SEEDS, AgentConfig
 from rapid.agent.printable import printable
 from rapid.agent.values import KINDS, Reader, Verbatim, field_name
 from rapid.errors import MetadataError, SettingsError, StateFileError
@@ -32,7 +32,16 @@ FILE_LIMIT = 1 << 20
 Warn = Callable[[str], None]
 
 _FIELDS = AgentConfig.__dataclass_fields__
-_PATHS = ("seed_file", "seed_directory", "state", "tls_ca", "tls_certificate", "tls_key", "placement")
+_PATHS = (
+    "seed_file",
+    "seed_directory",
+    "state",
+    "secret_file",
+    "tls_ca",
+    "tls_certificate",
+    "tls_key",
+    "placement",
+)
 _BY_TYPE: dict[str, Reader] = {"bool": values.read_bool, "int": values.read_int}
 _READERS: dict[str, Reader] = {
     **{
@@ -45,11 +54,12 @@ _READERS: dict[str, Reader] = {
     "metadata": values.read_metadata,
     "cluster_name": values.read_free_text,
     "admin_token": values.read_secret,
+    "secret": values.read_shared_secrets,
 }
 _SAFEGUARDS = (*SEEDS, "state", "cluster_id", "bootstrap_expect", "tls_ca", "tls_certificate", "tls_key")
 """Fields whose loss is reported, because the agent then forms another cluster or runs unprotected."""
-_KEPT_EMPTY = ("cluster_name", "admin_token")
-"""Fields for which empty is a value: no name, and a secret that is refused because it protects nothing."""
+_KEPT_EMPTY = ("cluster_name", "admin_token", *SECRETS)
+"""Fields for which empty is a value: no name, and secrets that are refused because they protect nothing."""
 _MAY_BE_EMPTY = ("seed_dns", "seed_srv", "seed_file")
 """Arguments that a script may leave empty on the first member, as in ``--seed-file "$SEEDS"``."""
 _OTHER_NAMES = dict.fromkeys(
@@ -102,6 +112,9 @@ def configured(
         if field in _SAFEGUARDS and not merged.keys() & (SEEDS if field in SEEDS else {field}):
             effect = "; without seeds this agent forms a cluster of its own" * (field in SEEDS)
             warn(f"{field} is empty and is ignored ({source}){effect}")
+    if "tls_ca" in merged:
+        for field, _, source in (merged.pop(field) for field in SECRETS if field in merged):
+            warn(f"{field} ({source}) is ignored: tls_ca ({merged['tls_ca'].source}) takes precedence")
     fields: dict[str, Any] = {field: entry.value for field, entry in merged.items()}
     return _with_stored_name(AgentConfig(**fields), warn)
 
@@ -185,6 +198,9 @@ def _merge(merged: dict[str, _Entry], entries: list[_Entry], warn: Warn) -> None
                 warn(
                     f"{old.field} ({old.source}) is ignored: {seeds.field} ({seeds.source}) takes precedence"
                 )
+    if any(entry.field in SECRETS and entry.value for entry in entries):
+        for field in SECRETS:
+            merged.pop(field, None)
     for entry in entries:
         before = merged.get(entry.field)
         if before is not None and isinstance(before.value, dict) and isinstance(entry.value, dict):
@@ -229,6 +245,7 @@ def _intended_variable(name: str) -> str | None:
             for form in (each, f"settings_{each}")
         },
         **_OTHER_NAMES,
+        **dict.fromkeys(("tls_secret", "shared_secret", "cluster_secret", "secret_key"), "secret"),
     }
     near = get_close_matches(name, known, 1, 0.8)
     return known[near[0]] if near else "seeds" if re.search("seed|peer", name) else None
@@ -259,7 +276,7 @@ def _file_entries(path: str, warn: Warn) -> Iterator[_Entry]:
         seen.add(field)
         if field == "metadata" and isinstance(value, dict):
             for name in value:
-                if field_name(name) in (*_SAFEGUARDS, "seed", "cluster_name") and name != "state":
+                if field_name(name) in (*_SAFEGUARDS, *SECRETS, "seed", "cluster_name") and name != "state":
                     warn(f"{name} is read as metadata; move the option above the first table ({path})")
         yield _Entry(field, _mark_verbatim(value), path)
 

@@ -70,6 +70,14 @@ def read_secret(value: object, doubts: list[str]) -> str:
     return trim(as_text(value))
 
 
+def read_shared_secrets(value: object, doubts: list[str]) -> str:
+    """Read one secret or a list, for :meth:`rapid.TLS.from_secret`. The error does not quote the value."""
+    items = value if isinstance(value, list) else [value]
+    if not all(isinstance(item, str) for item in items):
+        raise ValueError("expected text in quotation marks, or a list of texts")
+    return trim("\n".join(items))
+
+
 def read_free_text(value: object, doubts: list[str]) -> str:
     """Read a name or a metadata value, in which any printable character may be intended.
 

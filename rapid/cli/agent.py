@@ -106,6 +106,11 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
         action=argparse.BooleanOptionalAction,
         help="move to a cluster that outranks this one (by default, if it has the same name)",
     )
+    option(
+        "--secret-file",
+        metavar="FILE",
+        help="a file with the secret that all members share; turns TLS on, as RAPID_SECRET does",
+    )
     option("--tls-ca", metavar="FILE", help="certificates of the authorities to trust; turns TLS on")
     option("--tls-certificate", metavar="FILE", help="certificate chain of this member")
     option("--tls-key", metavar="FILE", help="private key of this member")

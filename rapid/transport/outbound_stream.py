@@ -168,8 +168,9 @@ class OutboundStream(Stream):
         text = details.lower()
         problem = None
         if code is grpc.StatusCode.UNAVAILABLE and not self._open:
-            secure = self._host.tls is not None
-            problem = handshake_problem(details, secure=secure)
+            tls = self._host.tls
+            secure = tls is not None
+            problem = handshake_problem(details, secure=secure, secret=bool(tls and tls.uses_secret))
             # a running process may also close the connection: when it has too many, or rejects the
             # certificate
             refused = "refused" in text
