@@ -7,6 +7,8 @@ import json
 
 from rapid.agent.printable import printable
 from rapid.cli import remote
+from rapid.errors import EndpointError
+from rapid.parsing import parse_address
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
@@ -21,6 +23,10 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
+    try:
+        parse_address(args.endpoint)
+    except EndpointError as problem:
+        return remote.fail("release-seat", problem, 2)
 
     def release(agent: remote.AgentClient) -> None:
         answer = agent.post("/release-seat", {"endpoint": args.endpoint})
