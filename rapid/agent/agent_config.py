@@ -84,7 +84,7 @@ class AgentConfig:
             cluster_id=self.cluster_id,
             cluster_name=self.cluster_name,
             state=self.state,
-            tls=self._tls(),
+            tls=self.tls(),
         )
 
     def admin_at(self) -> Endpoint | None:
@@ -143,7 +143,8 @@ class AgentConfig:
             raise SettingsError("metadata", f"'={self.metadata['']}': expected KEY=VALUE, such as role=cache")
         return self.metadata
 
-    def _tls(self) -> TLS | None:
+    def tls(self) -> TLS | None:
+        """Return the TLS of the member, or None. Raises :class:`SettingsError` and :class:`TLSError`."""
         from rapid.transport.tls import TLS
 
         ca, certificate, key = self.tls_ca, self.tls_certificate, self.tls_key

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from contextlib import redirect_stderr, suppress
 from importlib import import_module
 from types import ModuleType
-from typing import TYPE_CHECKING, NoReturn, TextIO
+from typing import TYPE_CHECKING, Any, NoReturn, TextIO
 
 from rapid import __version__, deprecated
 
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
         run,
         schedules,
         simulate,
+        status,
         update,
         watch,
         why,
@@ -45,6 +46,7 @@ UNWRITABLE = {errno.ENOSPC, errno.EDQUOT, errno.EIO}
 COMMANDS = {
     "agent": "run one member and print its views",
     "run": "run a command on exactly one member, or once for each shard",
+    "status": "ask all members, with or without an agent, and say what is wrong",
     "members": "list the members in the view of a running agent",
     "watch": "follow the views and events of a running agent",
     "why": "explain why a member was removed",
@@ -120,6 +122,22 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 1
 
 
+class _CommandParser(argparse.ArgumentParser):
+    """Lets options stand between positional arguments, as in ``rapid schedules reset --admin 7480 NAME``."""
+
+    _is_retrying = False
+
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        parsed, rest = super().parse_known_args(args, namespace)
+        # only as a second attempt, because intermixed parsing mishandles "--" in some versions of Python
+        if rest and not self._is_retrying:
+            self._is_retrying = True
+            with suppress(TypeError):  # it takes no subcommands, and no command line as in `rapid run`
+                parsed, rest = self.parse_known_intermixed_args(args, namespace)
+            self._is_retrying = False
+        return parsed, rest
+
+
 def _run(arguments: Sequence[str] | None) -> int:
     parser = _parser()
     parser.add_argument("command", choices=COMMANDS, nargs="?", metavar="COMMAND")
@@ -132,7 +150,7 @@ def _run(arguments: Sequence[str] | None) -> int:
         parser.error("no command given; see rapid --help")
     # only the module of this command is imported, so that it starts fast
     command = _module(args.command)
-    inner = argparse.ArgumentParser(prog=f"rapid {args.command}", description=COMMANDS[args.command])
+    inner = _CommandParser(prog=f"rapid {args.command}", description=COMMANDS[args.command])
     command.configure(inner)
     parsed = inner.parse_args(deprecated.command_line(args.command, args.arguments))
     if args.command == "completion":

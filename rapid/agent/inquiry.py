@@ -1,0 +1,168 @@
+"""Asks members for their reports, and follows their views to all other members."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from math import isfinite
+from typing import TYPE_CHECKING, Any
+
+from rapid.agent.printable import natural
+from rapid.errors import EndpointError
+from rapid.overlay.member import Endpoint
+from rapid.transport.capacity import capacity
+from rapid.transport.status_client import Failure, NoStatus, ask_status
+
+if TYPE_CHECKING:
+    from rapid.transport.transport import Transport
+
+AT_ONCE = 256
+"""The most members that are asked at the same time."""
+ADDRESSES_LIMIT = 20_000
+"""The most addresses that one inquiry asks."""
+IN_VIEW = ("healthy", "quorum_lost", "leaving", "merging")
+"""The states in which a member takes its view for the present one."""
+
+Report = dict[str, Any]
+"""What a member says of itself; see :mod:`rapid.runtime.member_report`."""
+
+_TEXT, _NUMBER = (str, type(None)), (int, float)
+_LOCK = {"block": str, "name": str, "seconds": _NUMBER, "grantor": _TEXT}
+_COUNTS = dict.fromkeys(("items", "owned", "running", "unassigned", "failing"), int)
+_SHAPE: dict[str, Any] = {
+    **dict.fromkeys(("endpoint", "node_id", "release", "cluster_name", "state"), str),
+    **dict.fromkeys(("cluster_id", "digest", "reason", "outranked_by", "admin"), _TEXT),
+    **dict.fromkeys(("version", "size", "voters"), (int, type(None))),
+    **dict.fromkeys(("votes", "ready", "hung", "work_blocked", "network_degraded"), bool),
+    **{key: [str] for key in ("missing_voters", "seats", "seeds", "other_clusters", "omitted")},
+    "uptime": _NUMBER,
+    "view_age": (*_NUMBER, type(None)),
+    "unreachable": [{"endpoint": str, "seconds": _NUMBER, "reason": str, "calls_in": bool}],
+    "refused_joiners": [{"endpoint": str, "age": _NUMBER, "reason": str, "observer": _TEXT, "source": _TEXT}],
+    "failures": [{"endpoint": str, "age": _NUMBER, "reason": _TEXT}],
+    "evictions": [{"age": _NUMBER, "reason": str}],
+    "work": [{"kind": str, "name": str, "hung": bool, **_COUNTS}],
+    "locks_held": [_LOCK],
+    "locks_awaited": [_LOCK],
+}
+"""The keys that this release reads, with their types. A report may have more."""
+
+
+@dataclass
+class Answer:
+    """The result of asking one address: a report, or a failure with its reason."""
+
+    address: str
+    is_given: bool = False
+    """Whether the operator has named the address."""
+    is_member: bool = False
+    """Whether the address is in a present view."""
+    report: Report | None = None
+    failure: Failure | None = None
+    error: str | None = None
+
+
+async def ask_member(
+    transport: Transport, peer: Endpoint, seconds: float, *, members: bool = False
+) -> Report:
+    """Return the checked report of one member. Raises :class:`NoStatus`."""
+    answer = await ask_status(transport, peer, seconds, with_members=members)
+    with suppress(ValueError, RecursionError, OverflowError):
+        report: Report = json.loads(answer)
+        if _fits(report, _SHAPE) and _fits(report.setdefault("members", []), [str]):
+            of_view = [
+                report[key] for key in ("cluster_id", "digest", "version", "size", "voters", "view_age")
+            ]
+            if report["state"] not in IN_VIEW or None not in of_view:
+                return report
+    raise NoStatus(Failure.INVALID, "its answer is not the status of a member")
+
+
+def _fits(value: object, shape: Any) -> bool:
+    if isinstance(shape, dict):
+        return isinstance(value, dict) and all(
+            key in value and _fits(value[key], shape[key]) for key in shape
+        )
+    if isinstance(shape, list):
+        return isinstance(value, list) and all(_fits(each, shape[0]) for each in value)
+    return isinstance(value, shape) and (not isinstance(value, int | float) or isfinite(value))
+
+
+async def inquire(transport: Transport, given: Iterable[Endpoint], seconds: float) -> list[Answer]:
+    """Ask these addresses and all that their reports lead to, each within ``seconds``.
+
+    Besides the views, it follows seeds, other clusters and failed members: a second cluster or an evicted
+    member is in no view of the first. Those are only in the result if they answer with the same cluster name.
+    """
+    inquiry = _Inquiry(transport, seconds)
+    async with inquiry.tasks:
+        for endpoint in given:
+            inquiry.add(endpoint, members=True).is_given = True
+    return _select(list(inquiry.answers.values()))
+
+
+class _Inquiry:
+    def __init__(self, transport: Transport, seconds: float) -> None:
+        self.answers: dict[Endpoint, Answer] = {}
+        self.tasks = asyncio.TaskGroup()
+        self._transport, self._seconds = transport, seconds
+        self._slots = asyncio.Semaphore(min(AT_ONCE, capacity().outbound))
+        self._names: set[str] = set()
+        self._listed: set[tuple[str | None, bool]] = set()
+        """The views whose members are known. With every answer, their list would grow with the square."""
+
+    def add(self, endpoint: Endpoint, *, members: bool) -> Answer:
+        if endpoint not in self.answers:
+            self.answers[endpoint] = Answer(str(endpoint))
+            self.tasks.create_task(self._ask(endpoint, members))
+        return self.answers[endpoint]
+
+    async def _ask(self, endpoint: Endpoint, members: bool) -> None:
+        answer = self.answers[endpoint]
+        async with self._slots:
+            try:
+                report = await ask_member(self._transport, endpoint, self._seconds, members=members)
+            except NoStatus as problem:
+                answer.failure, answer.error = problem.failure, str(problem)
+                return
+            view = report["digest"], report["state"] in IN_VIEW
+            is_new = view not in self._listed
+            self._listed.add(view)
+            if is_new and not members:
+                with suppress(NoStatus):
+                    report = await ask_member(self._transport, endpoint, self._seconds, members=True)
+        if answer.is_given:
+            self._names.add(report["cluster_name"])
+        elif report["cluster_name"] not in self._names:  # the address has passed to another service
+            answer.failure = Failure.INVALID
+            answer.error = f"a member with the cluster name {report['cluster_name']!r} answers there"
+            return
+        answer.report = report
+        self._follow(report.pop("members"), are_members=report["state"] in IN_VIEW)
+        # the addresses of refused joiners are not followed, because any stranger can choose them
+        failed = [failure["endpoint"] for failure in report["failures"]]
+        leads = [report["endpoint"], *report["seats"], *report["seeds"], *report["other_clusters"], *failed]
+        self._follow(leads, are_members=False)
+
+    def _follow(self, addresses: Iterable[str], *, are_members: bool) -> None:
+        for address in addresses:
+            with suppress(EndpointError):
+                if len(self.answers) < ADDRESSES_LIMIT:
+                    self.add(Endpoint.parse(address), members=False).is_member |= are_members
+
+
+def _select(answers: list[Answer]) -> list[Answer]:
+    """Keep one answer for each process, if possible that at its own address, and drop the failed leads."""
+    advertised = {one.report["endpoint"] for one in answers if one.report and one.is_given}
+    found: dict[str, Answer] = {}
+    for answer in sorted(
+        answers, key=lambda one: one.report is None or one.report["endpoint"] != one.address
+    ):
+        if answer.report is not None:
+            found.setdefault(answer.report["node_id"], answer).is_given |= answer.is_given
+        elif answer.is_given or answer.is_member or answer.address in advertised:
+            found[answer.address] = answer
+    return sorted(found.values(), key=lambda one: natural(one.address))

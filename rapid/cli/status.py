@@ -1,0 +1,202 @@
+"""``rapid status``: asks all members on their own ports, and says what is wrong."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import shutil
+import sys
+import textwrap
+import time
+from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from rapid import __version__
+from rapid.agent.printable import printable
+from rapid.agent.sources import configured
+from rapid.agent.table import BOLD, styled, table
+from rapid.errors import EndpointError, RapidError
+from rapid.overlay.member import Endpoint
+from rapid.parsing import parse_address, parse_duration
+
+if TYPE_CHECKING:
+    from rapid.agent.diagnosis import Finding
+    from rapid.agent.inquiry import Answer, Report
+    from rapid.transport.tls import TLS
+
+TIMEOUT = 2.0
+CELL = 60
+"""The most characters in a cell of the table. The findings and the JSON have the rest."""
+HEADERS = ["MEMBER", "CLUSTER", "VIEW", "STATE", "RELEASE", "WORK", "CANNOT REACH", "REFUSES", "REASON"]
+_TLS_OPTIONS = {
+    "secret_file": ("FILE", "a file with the members' shared secret; or set RAPID_SECRET"),
+    "tls_ca": ("FILE", "certificates of the authorities to trust; turns TLS on"),
+    "tls_certificate": ("FILE", "a certificate chain that the members accept, such as one of theirs"),
+    "tls_key": ("FILE", "its private key"),
+    "tls_server_name": ("NAME", "the name in the certificates of all members, if they share one"),
+}
+
+
+def configure(parser: argparse.ArgumentParser) -> None:
+    """Declare the options of ``rapid status``."""
+    parser.description = (
+        "Ask members on their own ports, follow their views to all others, and print a row for each. Then say"
+        " what is wrong and what to do. It needs no agent and no quorum, joins nothing and changes nothing."
+        " TLS is configured as for 'rapid agent': by these options, RAPID_* variables or a file."
+    )
+    parser.epilog = (
+        "Exit status: 0 for a healthy cluster, 1 for a sick one, 2 for bad arguments, 3 when no member gives"
+        " its status."
+    )
+    parser.add_argument("members", nargs="+", metavar="HOST:PORT", help="the address of any member")
+    parser.add_argument(
+        "--json", action="store_true", help="print all that the members say, as for a bug report"
+    )
+    parser.add_argument(
+        "--timeout", type=_seconds, default=TIMEOUT, metavar="SECONDS", help="the wait for each member (2)"
+    )
+    parser.add_argument(
+        "--stuck-after",
+        type=_seconds,
+        default=30.0,
+        metavar="SECONDS",
+        help="the age from which a lock that others wait for is a problem (30)",
+    )
+    for name, (metavar, text) in _TLS_OPTIONS.items():
+        parser.add_argument(
+            f"--{name.replace('_', '-')}", default=argparse.SUPPRESS, metavar=metavar, help=text
+        )
+    parser.add_argument("--config", metavar="FILE", help="an agent's TOML file, for its TLS (RAPID_CONFIG)")
+
+
+def _seconds(text: str) -> float:
+    try:
+        seconds = parse_duration(text)
+    except ValueError as problem:
+        raise argparse.ArgumentTypeError(str(problem)) from None
+    if not 0 < seconds <= 86400:
+        raise argparse.ArgumentTypeError(f"{text!r}: expected more than 0 seconds, and at most a day")
+    return seconds
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run the command. The exit status is described in its epilog."""
+    from rapid.agent.diagnosis import diagnose
+
+    try:
+        given = [parse_address(text) for text in args.members]
+        if any(endpoint.port == 0 for endpoint in given):
+            raise EndpointError("invalid port 0: give the port that the member has chosen")
+        options = {name: value for name, value in vars(args).items() if name in _TLS_OPTIONS}
+        answers = asyncio.run(_inquire(given, configured(options, args.config).tls(), args.timeout))
+    except RapidError as problem:
+        print(f"rapid status: {printable(problem)}", file=sys.stderr)
+        return 2
+    findings = diagnose(answers, args.stuck_after)
+    print(json.dumps(as_json(answers, findings)) if args.json else as_text(answers, findings))
+    if not any(answer.report for answer in answers):
+        return 3
+    return int(any(finding.is_problem for finding in findings))
+
+
+async def _inquire(given: Sequence[Endpoint], tls: TLS | None, seconds: float) -> list[Answer]:
+    from rapid.agent.inquiry import inquire
+    from rapid.settings import Settings
+    from rapid.transport.transport import Transport
+
+    # it never listens, so nothing is received, and nothing is sent that could fail
+    transport = Transport(Settings.lan(), lambda *_: None, lambda *_: None, Counter(), tls)
+    transport.load_credentials()
+    try:
+        return await inquire(transport, given, seconds)
+    finally:
+        await transport.close()
+
+
+def as_json(answers: Sequence[Answer], findings: Sequence[Finding]) -> dict[str, Any]:
+    """Return everything that the members have said, and the findings."""
+    return {
+        "t": time.time(),
+        "release": __version__,
+        "healthy": any(one.report for one in answers) and not any(one.is_problem for one in findings),
+        "findings": [
+            {"code": code, "problem": is_problem, "text": text, "remedy": remedy}
+            for code, is_problem, text, remedy in findings
+        ],
+        "members": [
+            {"address": one.address, "failure": one.failure, "error": one.error, "status": one.report}
+            for one in answers
+        ],
+    }
+
+
+def as_text(answers: Sequence[Answer], findings: Sequence[Finding]) -> str:
+    """Format a row for each member, and then the findings."""
+    rows = [[_shorten(cell) for cell in _describe(answer)] for answer in answers]
+    lines = [*table(HEADERS, rows), ""]
+    for finding in findings:
+        lines += _wrap("PROBLEM" if finding.is_problem else "note", finding.text)
+        if finding.remedy:
+            lines += _wrap("  to do", finding.remedy)
+    reports = [answer.report for answer in answers if answer.report is not None]
+    if reports and not any(finding.is_problem for finding in findings):
+        newest = max(reports, key=lambda report: report["version"] or 0)
+        name = f" ({newest['cluster_name']!r})" if newest["cluster_name"] else ""
+        lines += _wrap(
+            "healthy",
+            f"Cluster {(newest['cluster_id'] or '')[:8]}{name} is in view {newest['version']}. Members:"
+            f" {newest['size']}, voters: {newest['voters']}, answers: {len(reports)}.",
+        )
+    return "\n".join(lines)
+
+
+def _describe(answer: Answer) -> list[str]:
+    if (report := answer.report) is None:
+        if answer.failure == "older":
+            return [answer.address, "", "", "unknown", "0.3.0 or older", "", "", "", "cannot be asked"]
+        return [answer.address, "", "", "no answer", "", "", "", "", answer.error or ""]
+    state = report["state"].replace("_", " ")
+    return [
+        answer.address,
+        (report["cluster_id"] or "")[:8],
+        str(report["version"] or ""),
+        "not ready" if state == "healthy" and not report["ready"] else state,
+        report["release"],
+        "; ".join(filter(None, map(_describe_work, report["work"]))),
+        _list_endpoints(report["unreachable"]),
+        _list_endpoints(report["refused_joiners"]),
+        report["reason"] or "",
+    ]
+
+
+def _describe_work(block: Report) -> str:
+    """Describe what runs on a member, such as ``tenants 2/8``."""
+    from rapid.agent.diagnosis import title
+
+    name, running = title(block), block["running"]
+    if block["kind"] == "locks":
+        return f"{name}: {running} held, {block['items'] - running} waiting" if block["items"] else ""
+    if block["kind"] == "singleton":
+        return name if running else f"{name} (stopped)" * bool(block["owned"])
+    stopped = block["owned"] - running
+    return f"{name} {running}/{block['items']}" + f" ({stopped} stopped)" * (stopped > 0)
+
+
+def _list_endpoints(rows: Sequence[Report]) -> str:
+    return " ".join(row["endpoint"] for row in rows[:2]) + f" +{len(rows) - 2}" * (len(rows) > 2)
+
+
+def _shorten(cell: str) -> str:
+    return cell if len(cell) <= CELL or " " not in cell else f"{cell[: CELL - 3]}..."
+
+
+def _wrap(label: str, text: str) -> list[str]:
+    """Fill the terminal's width. For a pipe each text is one line, so that grep finds it whole."""
+    lines = [printable(text)]
+    if sys.stdout.isatty():
+        width = max(40, shutil.get_terminal_size().columns - 10)
+        lines = textwrap.wrap(lines[0], width, break_long_words=False, break_on_hyphens=False)
+    first = styled(f"{label}:".ljust(9), *[BOLD] * label.isupper())
+    return [first + lines[0], *(" " * 9 + line for line in lines[1:])]

@@ -1,0 +1,93 @@
+"""Asks one member for its status, without joining."""
+
+from __future__ import annotations
+
+import asyncio
+from enum import StrEnum
+from typing import TYPE_CHECKING
+
+from rapid.transport.grpc_import import grpc
+from rapid.transport.grpc_options import call_channel_options
+from rapid.transport.handshake import handshake_problem
+from rapid.transport.outbound_stream import await_greeting, explain, resolve
+from rapid.transport.reachability import simplify
+from rapid.transport.status_service import STATUS_METHOD, WITH_MEMBERS
+from rapid.transport.streams import ENDED
+
+if TYPE_CHECKING:
+    from rapid.overlay.member import Endpoint
+    from rapid.transport.transport import Transport
+
+RETRY_PAUSE = 0.1
+"""Seconds before a member that has too many requests is asked again."""
+
+
+class Failure(StrEnum):
+    """The ways in which a request fails."""
+
+    SILENT = "silent"
+    REFUSED = "refused"
+    """The host has refused the connection: no process listens there."""
+    OLDER = "older"
+    """A gRPC server answers, but does not know the request, as members up to 0.3.0 do."""
+    TLS = "tls"
+    BUSY = "busy"
+    INVALID = "invalid"
+
+
+class NoStatus(Exception):
+    """The member has given no status. The message is the reason, for people."""
+
+    def __init__(self, failure: Failure, reason: str) -> None:
+        super().__init__(reason)
+        self.failure = failure
+
+
+async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, with_members: bool) -> bytes:
+    """Return a member's answer within these seconds, on the transport's event loop.
+
+    Raises :class:`NoStatus`. The transport needs its credentials, but need not listen.
+    """
+    last = NoStatus(Failure.SILENT, f"no answer within {seconds:g} s")
+    try:
+        async with asyncio.timeout(seconds):
+            addresses = await resolve(transport.resolver, peer.host, seconds)
+            while True:
+                channel = transport.dial(peer, addresses, call_channel_options(2 * seconds))
+                try:
+                    return await _ask(transport, channel, seconds, with_members)
+                except NoStatus as problem:
+                    if problem.failure is not Failure.BUSY:
+                        raise
+                    last = problem
+                finally:
+                    await channel.close()
+                await asyncio.sleep(RETRY_PAUSE)
+    except TimeoutError:
+        raise last from None
+    except (OSError, UnicodeError) as error:
+        raise NoStatus(Failure.SILENT, str(error)) from None
+
+
+async def _ask(transport: Transport, channel: grpc.aio.Channel, seconds: float, with_members: bool) -> bytes:
+    call = channel.stream_stream(STATUS_METHOD)(metadata=(WITH_MEMBERS,) if with_members else ())
+    try:
+        if await await_greeting(call, seconds):
+            if isinstance(answer := await call.read(), bytes):
+                return answer
+            raise NoStatus(Failure.INVALID, "it ended the request without an answer")
+    except ENDED:
+        pass  # the status says why
+    code, details = await call.code(), str(await call.details() or "")
+    if code is grpc.StatusCode.UNIMPLEMENTED:
+        raise NoStatus(Failure.OLDER, "it runs 0.3.0 or an older release, which cannot be asked")
+    if code is grpc.StatusCode.RESOURCE_EXHAUSTED and "too many" in details:
+        raise NoStatus(Failure.BUSY, details)
+    if code is not grpc.StatusCode.UNAVAILABLE:
+        raise NoStatus(Failure.INVALID, f"it does not answer as a member does: {explain(details)}")
+    if "refused" in details.lower():
+        raise NoStatus(Failure.REFUSED, "connection refused")
+    tls = transport.tls
+    if problem := handshake_problem(details, secure=tls is not None, secret=bool(tls and tls.uses_secret)):
+        raise NoStatus(Failure.TLS, problem)
+    raise NoStatus(Failure.SILENT, simplify(explain(details)))
