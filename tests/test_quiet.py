@@ -1,4 +1,4 @@
-"""A program that has configured nothing prints only errors, whatever happens to its members.
+"""A program that has configured nothing prints only errors, and one line for each event that stops its work.
 
 The descriptors are captured, not Python's streams: gRPC's core and the interpreter itself write there.
 """
@@ -197,12 +197,33 @@ def run(program: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:
     return run_command(*command, timeout=55, env=plain, text=False, check=False)
 
 
-@pytest.mark.parametrize("program", [ASYNCIO, BLOCKING], ids=["asyncio", "blocking"])
-def test_only_failed_callbacks_are_printed_through_a_members_whole_life(program: str) -> None:
+@pytest.mark.parametrize(
+    ("program", "events"),
+    [
+        (
+            ASYNCIO,
+            [
+                b"evicted",
+                b"the member could not join again and is closed",
+                b"quorum lost",
+            ],
+        ),
+        (BLOCKING, [b"quorum lost"]),
+    ],
+    ids=["asyncio", "blocking"],
+)
+def test_only_failed_callbacks_and_stopped_work_are_printed(program: str, events: list[bytes]) -> None:
     done = run(program)
     assert (done.returncode, done.stdout) == (0, b"")
     report = rb"a subscriber's callback failed .*\nTraceback .*\n(  .*\n)+\S.*\n"
-    assert re.fullmatch(rb"(%s)+" % report, done.stderr), done.stderr.decode()
+    rest = re.sub(report, b"", done.stderr).splitlines()
+    assert re.search(report, done.stderr)
+    lines = [line.partition(b" local=")[0] for line in rest if b" reason=" in line]
+    # on a busy machine, any join may outlast the short warning of these settings
+    assert (len(lines), set(lines) - {b"joining takes long"}) == (len(rest), set(events)), (
+        done.stderr.decode()
+    )
+    assert lines.count(b"quorum lost") == 1
 
 
 def test_a_program_can_silence_errors_too() -> None:

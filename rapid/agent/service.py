@@ -97,7 +97,9 @@ class AgentService:
             if self._admin is not None:
                 at = await stack.enter_async_context(self._admin(self, self._record, self._events))
                 self._report(now("admin", url=f"http://{at}/"))
-                self._cluster._hear_alerts(partial(_forward_alert, loop, self._record_alert))
+                self._cluster._feed.journal.listeners.append(
+                    partial(_forward_alert, loop, self._record_alert)
+                )
             # the streams must end before the server waits for them
             stack.callback(self._events.close)
             following = asyncio.create_task(self._report_events(released))

@@ -31,7 +31,7 @@ def ready(cluster: AnyCluster) -> Answer:
     """Check whether the member can serve requests: 200 while it is in a view with a quorum, else 503.
 
     It is 503 while the member joins, while the quorum is lost, from an eviction until the next view, while
-    the member moves to another cluster, while the event loop of its work hangs, and from the beginning of
+    the member moves to another cluster, while its work hangs or is blocked, and from the beginning of
     :meth:`rapid.Cluster.leave`. Thread-safe and non-blocking. Raises :class:`rapid.StateError` after a fork.
     """
     return _ask("ready", cluster)
@@ -70,6 +70,8 @@ def problems(status: MemberStatus) -> dict[str, Any]:
         "outranked_by": status.outranked_by,
         "network_degraded": status.network_degraded,
         "seats": [str(seat) for seat in status.seats],
+        "unreachable": [str(peer) for peer in status.unreachable],
+        "work_blocked": status.work_blocked,
     }
 
 

@@ -92,7 +92,7 @@ METRICS = (
     _of_status(
         "rapid.ready",
         "1",
-        "1 when in a view with a quorum, and no work hangs",
+        "1 when in a view with a quorum, and no work hangs or is blocked",
         lambda status: status.is_ready,
     ),
     Metric(
@@ -143,6 +143,18 @@ METRICS = (
         "{member}",
         "Stopped voters that still count for the quorum",
         lambda status: len(status.seats),
+    ),
+    _of_status(
+        "rapid.members.unreachable",
+        "{member}",
+        "Members of the view to which this one cannot connect, up to 20",
+        lambda status: len(status.unreachable),
+    ),
+    _of_status(
+        "rapid.work.blocked",
+        "1",
+        "1 while exclusive work or locks cannot be served here, despite a quorum",
+        lambda status: status.work_blocked,
     ),
     _of_work("items", "{item}", "Items of a block in the whole cluster"),
     _of_work("owned", "{item}", "Items that the view assigns to this member"),

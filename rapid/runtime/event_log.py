@@ -1,9 +1,12 @@
-"""Logs the lifecycle of a member: joining, each view, a lost quorum, its end."""
+"""Logs the lifecycle of a member: joining, each view, a lost quorum, its end.
+
+Events that stop the application's work are reported: each prints one line without a logging configuration.
+"""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from rapid.log import log
 from rapid.overlay.configuration import Configuration
@@ -22,10 +25,14 @@ from rapid.protocol.outputs import (
     QuorumRestored,
     VotersMissing,
 )
+from rapid.runtime.causes import explain_join
 from rapid.views.view import View, ViewChange, ViewGap
 
 NAMES_LIMIT = 20
 """The most members named in one log entry. Only the number of the others is given."""
+QUORUM_REMEDY = "repair the network or restart the missing voters; 'rapid status' asks all members"
+SECOND_CLUSTER = "two clusters were founded apart: with different seeds, or while the seeds were cut off"
+CLUSTERS_REMEDY = "give all members the same seeds and cluster_name, and restart those of the wrong cluster"
 
 
 class Lifecycle:
@@ -37,6 +44,9 @@ class Lifecycle:
         self._view: View | None = None
         self._is_member = False
         self._seats: list[Endpoint] = []
+        self._has_reported_join = self._has_reported_quorum = False
+        self._reported_cluster: str | None = None
+        """The last other cluster that was reported. A member finds it, and may then be outranked by it."""
 
     def listening(self, local: Endpoint, node_id: object) -> None:
         """Log that the port is bound."""
@@ -85,6 +95,7 @@ class Lifecycle:
         elif before is not None and view._values != before._values and view.members == before.members:
             log.debug("agreed values changed", local=self._local, version=view.version)
         else:
+            failed = [gone for gone in change.removed if not gone.left]
             log.info(
                 "view changed",
                 local=self._local,
@@ -93,7 +104,8 @@ class Lifecycle:
                 size=view.size,
                 joined=_named(member.endpoint for member in change.joined),
                 left=_named(gone.endpoint for gone in change.removed if gone.left),
-                failed=_named(gone.endpoint for gone in change.removed if not gone.left),
+                failed=_named(gone.endpoint for gone in failed),
+                reasons=[gone.reason or "unknown" for gone in failed[:NAMES_LIMIT]],
                 updated=_named(member.endpoint for member in change.updated),
             )
 
@@ -112,35 +124,89 @@ class Lifecycle:
             if configuration.participant(seat) is None:  # otherwise it is still seated, or has returned
                 log.warning("a stopped voter's seat was released", local=self._local, endpoint=str(seat))
 
-    def happened(self, event: Event, seed_errors: Sequence[str]) -> None:
-        """Log an event without a view. ``seed_errors`` explains why seeds cannot be reached, if known."""
+    def still_joining(self, seconds: float, reason: str) -> None:
+        """Report that the first join takes long, unless the node's own warning has."""
+        if not self._has_reported_join:
+            self._has_reported_join = True
+            log.report(
+                logging.WARNING,
+                "joining takes long",
+                local=self._local,
+                seconds=round(seconds, 1),
+                reason=reason,
+                rejoining=False,
+            )
+
+    def still_without_quorum(self, cause: str) -> None:
+        """Report the loss of the quorum, once until it is restored."""
+        if not self._has_reported_quorum and self._view is not None:
+            self._has_reported_quorum = True
+            log.report(
+                logging.WARNING,
+                "quorum lost",
+                local=self._local,
+                version=self._view.version,
+                size=self._size,
+                reason=cause,
+                consequence="no member can join or be removed, and exclusive work stops",
+                remedy=QUORUM_REMEDY,
+            )
+
+    def reachability_changed(self, lost: Mapping[Endpoint, str], regained: Sequence[Endpoint]) -> None:
+        """Log the members that have become unreachable, with the errors, and those that no longer are."""
+        for peer, reason in lost.items():
+            log.warning("a member cannot be reached", local=self._local, peer=str(peer), reason=reason)
+        for peer in regained:
+            log.info("a member is no longer unreachable", local=self._local, peer=str(peer))
+
+    def work_blocked(self, reason: str | None) -> None:
+        """Report why the work of a healthy member cannot be served. With None, that is over."""
+        if reason is None:
+            log.info("this member's work is no longer blocked", local=self._local)
+        else:
+            log.report(logging.WARNING, "this member's work is blocked", local=self._local, reason=reason)
+
+    def happened(self, event: Event, seed_errors: Sequence[str], cause: str = "") -> None:
+        """Log an event without a view.
+
+        ``seed_errors`` explains why seeds cannot be reached, if known. ``cause`` is the likely cause of an
+        eviction or a lost quorum; a member that has just resumed from its state file has none.
+        """
         match event:
+            case JoinDelayed(waited, reason, rejoining=False) if not self._has_reported_join:
+                self.still_joining(waited, explain_join(reason, seed_errors))
             case JoinDelayed(waited, reason, rejoining):
                 log.warning(
                     "joining takes long",
                     local=self._local,
                     seconds=round(waited, 1),
-                    reason=explained(reason, seed_errors),
+                    reason=explain_join(reason, seed_errors),
                     rejoining=rejoining,
                 )
             case JoinFailed(reason) if self._view is not None:
-                log.warning(
+                log.report(
+                    logging.WARNING,
                     "the member could not join again and is closed",
                     local=self._local,
-                    reason=explained(reason, seed_errors),
+                    reason=explain_join(reason, seed_errors),
                 )
             case Evicted(cluster_id, version, rejoining):
                 self._is_member = False
-                log.warning(
+                log.report(
+                    logging.WARNING,
                     "evicted",
                     local=self._local,
                     cluster_id=cluster_id,
                     version=version,
                     rejoining=rejoining,
+                    reason=cause,
                 )
+            case QuorumLost() if cause and not self._has_reported_quorum:
+                self.still_without_quorum(cause)
             case QuorumLost(version):
                 log.warning("quorum lost", local=self._local, version=version, size=self._size)
             case QuorumRestored(version):
+                self._has_reported_quorum = False
                 log.info("quorum restored", local=self._local, version=version, size=self._size)
             case Left(agreed) if self._is_member:
                 self._is_member = False
@@ -176,6 +242,16 @@ class Lifecycle:
                     endpoint=str(contact),
                     cluster_id=str(rival),
                 )
+            case Outranked(rival, contact) if self._is_new_cluster(str(rival)):
+                log.report(
+                    logging.WARNING,
+                    "another cluster outranks this one, which does no exclusive work",
+                    local=self._local,
+                    endpoint=str(contact),
+                    cluster_id=str(rival),
+                    reason=SECOND_CLUSTER,
+                    remedy=CLUSTERS_REMEDY,
+                )
             case Outranked(rival, contact):
                 log.warning(
                     "another cluster outranks this one, which does no exclusive work",
@@ -190,6 +266,17 @@ class Lifecycle:
                     endpoint=str(endpoint),
                     cluster_id=str(cluster_id),
                     size=size,
+                )
+            case OtherClusterFound(endpoint, cluster_id, size) if self._is_new_cluster(cluster_id):
+                log.report(
+                    logging.WARNING,
+                    "another cluster was found",
+                    local=self._local,
+                    endpoint=str(endpoint),
+                    cluster_id=str(cluster_id),
+                    size=size,
+                    reason=SECOND_CLUSTER,
+                    remedy=CLUSTERS_REMEDY,
                 )
             case OtherClusterFound(endpoint, cluster_id, size):
                 log.warning(
@@ -208,14 +295,13 @@ class Lifecycle:
                     reason=reason,
                 )
 
+    def _is_new_cluster(self, cluster_id: str) -> bool:
+        before, self._reported_cluster = self._reported_cluster, cluster_id
+        return before != cluster_id
+
     @property
     def _size(self) -> int:
         return 0 if self._view is None else self._view.size
-
-
-def explained(reason: str, seed_errors: Sequence[str]) -> str:
-    """Combine the node's reason with the errors of the seeds."""
-    return "; ".join([reason, *seed_errors])
 
 
 def _named(endpoints: Iterable[Endpoint]) -> list[str]:

@@ -17,7 +17,9 @@ from rapid.errors import StateError
 from rapid.log import log
 from rapid.overlay.member import Endpoint
 from rapid.protocol.events import Outranked, VotersMissing
+from rapid.runtime.causes import explain_error
 from rapid.runtime.futures import uncancellable_future
+from rapid.runtime.journal import Journal
 from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import (
     Change,
@@ -69,6 +71,16 @@ class Feed:
         self.missing: VotersMissing = VotersMissing((), 0)
         self.degraded: bool = False
         self.seats: tuple[Endpoint, ...] = ()
+        self.unreachable: tuple[Endpoint, ...] = ()
+        self.blocked: str | None = None
+        """Why the work of a healthy member cannot be served."""
+        self.delay: str | None = None
+        """Why the member has not joined yet, or was evicted."""
+        self.admin_url: str | None = None
+        """Where the member's page and commands are served, if it knows."""
+        self.journal: Journal = Journal()
+        self.listeners: list[Callable[[Change], None]] = []
+        """Each gets every change at once, with the lock held. It must neither block nor raise."""
         self.since_view: list[Change] = []
         """The changes since the newest view that still hold."""
         # weak references, so that a reader is released when the application drops it; a dict keeps them
@@ -87,6 +99,7 @@ class Feed:
             match change:
                 case ViewChange(view=view) | ViewGap(view=view):
                     self.view, self.confirmed = view, confirmed
+                    self.missing = VotersMissing((), 0)  # they were those of the view before
                     self.since_view.clear()
                 case QuorumRestored():
                     self.confirmed = True
@@ -94,8 +107,13 @@ class Feed:
                 case RejoinDelayed():
                     self.since_view = [one for one in self.since_view if not isinstance(one, RejoinDelayed)]
                     self.since_view.append(change)
+                case Evicted(rejoining=True):
+                    self.missing = VotersMissing((), 0)
+                    self.since_view.append(change)
                 case QuorumLost() | Evicted() | RejoinFailed() | OtherClusterFound(merging=True):
                     self.since_view.append(change)
+            for listener in tuple(self.listeners):
+                listener(change)
             for reader in tuple(self._readers):
                 reader.put(change)
 
@@ -117,23 +135,36 @@ class Feed:
             found = MemberStatus.after(self.view, self.current())
             if not self.confirmed and found.state is MemberState.HEALTHY:
                 found = replace(found, state=MemberState.QUORUM_LOST)
-            if self.degraded:
-                found = replace(found, network_degraded=True)
-            if self.seats:
-                found = replace(found, seats=self.seats)
-            if self.missing.voters:
-                found = replace(found, missing_voters=self.missing.voters, reason=str(self.missing))
-            if (rival := self.outranked.rival) is not None:
-                found = replace(found, outranked_by=str(rival), reason=found.reason or str(self.outranked))
-            if hangs := tuple(self.hangs.values()):
-                found = replace(found, hung=True, reason=found.reason or hangs[0])
-            if problems := tuple(self.problems.values()):
-                found = replace(found, reason=found.reason or problems[0])
+            found = self._add_problems(found)
             if self.closed:
                 return replace(found, state=MemberState.CLOSED)
             if (self.departs or self.leaving) and self.view is not None:
                 return replace(found, state=MemberState.LEAVING)
             return found
+
+    def _add_problems(self, found: MemberStatus) -> MemberStatus:
+        """Add the problems that no change reports. The first one that applies gives the reason."""
+        if self.degraded or self.seats or self.unreachable:
+            found = replace(
+                found, network_degraded=self.degraded, seats=self.seats, unreachable=self.unreachable
+            )
+        if self.delay and found.state in (MemberState.JOINING, MemberState.EVICTED):
+            found = replace(found, reason=found.reason or self.delay)
+        if self.missing.voters:
+            found = replace(found, missing_voters=self.missing.voters, reason=str(self.missing))
+        if (rival := self.outranked.rival) is not None:
+            found = replace(found, outranked_by=str(rival), reason=found.reason or str(self.outranked))
+        if (blocked := self.blocked) and found.state is MemberState.HEALTHY:
+            found = replace(found, work_blocked=True, reason=found.reason or blocked)
+        if hangs := tuple(self.hangs.values()):
+            found = replace(found, hung=True, reason=found.reason or hangs[0])
+        if problems := tuple(self.problems.values()):
+            found = replace(found, reason=found.reason or problems[0])
+        return found
+
+    def explain(self, problem: str, guess: str = "") -> str:
+        """Add the cause that the member knows, or else ``guess``, to the text of an error. Thread-safe."""
+        return explain_error(problem, self.status, guess)
 
     def callback_failed(self, callback: object, error: BaseException) -> None:
         """Log and count an exception of a callback, which is still called for the next change."""

@@ -119,6 +119,10 @@ class Stream:
         self._resume_writing()
         return self._writing
 
+    def find_source(self) -> str | None:
+        """Return the IP address from which the peer has connected, or None if that is unknown."""
+        return None
+
     def _resume_writing(self) -> None:
         if self._queued is not None and not self._queued.done():
             self._queued.set_result(None)
@@ -258,6 +262,12 @@ class InboundStream(Stream):
         if self._running is not None and self._verdict is None:
             self._verdict = grpc.StatusCode.RESOURCE_EXHAUSTED, why
             self._running.cancel()
+
+    def find_source(self) -> str | None:
+        # such as ipv4:10.0.0.7:5123 or ipv6:%5B::1%5D:5123; the networks of rapid.testing do not tell
+        peer = self._context.peer() if hasattr(self._context, "peer") else ""
+        host = peer.partition(":")[2].rpartition(":")[0].replace("%5B", "").replace("%5D", "")
+        return host.strip("[]") or None
 
     async def _take(self, frame: bytes) -> None:
         self.received = True

@@ -92,11 +92,18 @@ class MemberStatus:
     seats: tuple[Endpoint, ...] = ()
     """Stopped voters with ``state`` that are in no view but still count for the quorum; see
     :meth:`rapid.Cluster.release_seat`."""
+    unreachable: tuple[Endpoint, ...] = ()
+    """Up to 20 members of the view to which this one's connections have failed for 8 probe intervals. One
+    broken link removes nobody, but calls and locks that need it fail."""
+    work_blocked: bool = False
+    """Whether this member has exclusive work or locks that cannot be served, although it has a quorum: its
+    cluster is outranked, or for 10 leases it got no lease or no call from the grantor. ``reason``
+    says which."""
 
     @property
     def is_ready(self) -> bool:
-        """Whether the member is in a view with a quorum, and none of its work hangs."""
-        return self.state.is_ready and not self.hung
+        """Whether the member is in a view with a quorum, and none of its work hangs or is blocked."""
+        return self.state.is_ready and not (self.hung or self.work_blocked)
 
     @classmethod
     def after(cls, view: View | None, changes: Iterable[Change]) -> MemberStatus:

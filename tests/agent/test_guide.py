@@ -108,4 +108,5 @@ def test_its_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     made = configured({}, str(file))
     assert made.as_settings() == Settings.wan(detector_failures=5)
     assert made.admin_at() == Endpoint("127.0.0.1", 7480)
-    made.cluster()
+    assert made.secret_file == "/etc/rapid/secret"
+    dataclasses.replace(made, secret_file=None).cluster()

@@ -29,6 +29,8 @@ GAUGES = {
     "rapid.state",
     "rapid.cluster.info",
     "rapid.cluster.outranked",
+    "rapid.members.unreachable",
+    "rapid.work.blocked",
     "rapid.network.degraded",
     "rapid.voters.missing",
     "rapid.voters.seated",

@@ -37,6 +37,8 @@ STABLE = {
     "rapid_network_degraded": "gauge",
     "rapid_voters_missing": "gauge",
     "rapid_voters_seated": "gauge",
+    "rapid_members_unreachable": "gauge",
+    "rapid_work_blocked": "gauge",
     **{
         f"rapid_work_{name}": "gauge"
         for name in ("items", "owned", "running", "unassigned", "failing", "hung")

@@ -118,10 +118,13 @@ async def test_an_eviction_is_told_and_the_member_comes_back_as_another(network:
 @pytest.mark.parametrize(
     ("options", "why"),
     [
-        ({"settings": Settings.local(k=8, h=7)}, "its k is 8, this cluster's is 10"),
+        (
+            {"settings": Settings.local(k=8, h=7)},
+            "its k is 8, this cluster's is 10; give this process the cluster's k=10",
+        ),
         ({"settings": Settings.local(h=8)}, "its h is 8, this cluster's is 9"),
         ({"settings": Settings.local(l=2)}, "its l is 2, this cluster's is 3"),
-        ({"cluster_name": "jobs"}, "its cluster name is 'jobs', this cluster's is ''"),
+        ({"cluster_name": "jobs"}, "this process has the cluster name 'jobs', and the seed has ''"),
         ({"cluster_id": "ab" * 16}, f"its cluster is {'ab' * 16}, this cluster's is "),
     ],
 )

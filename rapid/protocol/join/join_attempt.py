@@ -7,7 +7,6 @@ from dataclasses import replace
 from math import inf
 
 from rapid.overlay.member import ClusterId, Endpoint, Member
-from rapid.protocol.admission.cluster_name import names_differ
 from rapid.protocol.context import Context
 from rapid.protocol.join.contacts import NO_TRUSTED_CLUSTERS, Contacts, TrustedClusters, not_admitted
 from rapid.protocol.join.founding import Founding
@@ -256,7 +255,8 @@ class JoinAttempt:
         asked = self._asking.pending.pop(reply.attempt, None)
         if asked is None:
             return None
-        detail = names_differ(self._outbox.cluster_name, reply.cluster_name)
+        mine, theirs = self._outbox.cluster_name, reply.cluster_name
+        detail = f"this process has the cluster name {mine!r}, and the seed has {theirs!r}"
         waits = self._founding.is_founder or self._founding.is_electing
         return self._on_refusal(reply.sender, detail, asked, now, final=not waits)
 

@@ -32,6 +32,7 @@ from tests.protocol.scripted_network import ScriptedNetwork
 
 STRANGER = NodeId(b"s" * 16)
 ELSEWHERE = ClusterId(b"x" * 16)
+OTHER_NAME = "this process has the cluster name 'jobs', and the seed has 'cache'"
 
 
 def start(stage: ScriptedNetwork, number: int, *seeds: int, **options: Any) -> Node:
@@ -104,9 +105,7 @@ def test_a_joiner_with_another_cluster_name_is_rejected_with_the_reason() -> Non
     stage.form(2)
     start(stage, 5, 0, 1, cluster_name="jobs")
     stage.run(1.0)
-    assert failure(stage, 5) in {
-        f"{at(seed)} refused: its cluster name is 'jobs', this cluster's is 'cache'" for seed in (0, 1)
-    }
+    assert failure(stage, 5) in {f"{at(seed)} refused: {OTHER_NAME}" for seed in (0, 1)}
 
 
 def test_a_joiner_keeps_asking_seeds_that_may_have_its_cluster_name() -> None:
@@ -124,7 +123,7 @@ def test_a_joiner_that_times_out_reports_the_other_cluster_names_it_met() -> Non
     start(stage, 0, cluster_name="cache")
     start(stage, 5, 6, 0, cluster_name="jobs")
     stage.run(stage.settings.join_timeout + 1.0)
-    assert failure(stage, 5) == f"{at(0)} refused: its cluster name is 'jobs', this cluster's is 'cache'"
+    assert failure(stage, 5) == f"{at(0)} refused: {OTHER_NAME}"
 
 
 def test_seeds_with_another_cluster_name_do_not_delay_the_founding() -> None:

@@ -1,0 +1,86 @@
+"""Puts what a member knows about a problem into words, for its log, its status and its errors."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+
+from rapid.overlay.member import Endpoint
+from rapid.views.status import MemberState, MemberStatus
+
+NAMED = 5
+"""The most peers that one sentence names."""
+REMOVAL_REASONS = {
+    "silent": "it did not answer probes",
+    "refused": "its host refused connections",
+    "unhealthy": "it failed their health check",
+    "replaced": "another process answered at its address",
+}
+"""What each reason of a :class:`rapid.Removal` says about a member that its observers reported."""
+
+_STATES = {
+    MemberState.QUORUM_LOST: "this member has lost its quorum",
+    MemberState.EVICTED: "this member was evicted, and is joining again",
+    MemberState.MERGING: "this member is moving to another cluster",
+}
+_MISMATCH = re.compile(r"refused: its ([khl]) is \d+, this cluster's is (\d+)")
+
+
+def explain_error(problem: str, status: MemberStatus, guess: str = "") -> str:
+    """Add the cause to the text of an error: the one that the member knows, or else the ``guess``."""
+    if status.state in _STATES:
+        cause = "; ".join(filter(None, [_STATES[status.state], status.reason]))
+    elif status.outranked_by is not None or status.work_blocked:
+        cause = status.reason or guess
+    else:
+        unreachable = status.unreachable and f"this member cannot reach {list_some(status.unreachable)}"
+        cause = "; ".join(filter(None, [guess, unreachable or ""]))
+    return f"{problem}{':' if guess else ';'} {cause}" if cause else problem
+
+
+def explain_join(reason: str, seed_errors: Sequence[str]) -> str:
+    """Combine the node's reason for not being admitted with the errors of the seeds."""
+    # the refusal is in the seed's words, in which "its" means the joiner
+    mismatch = _MISMATCH.search(reason)
+    remedy = [f"give this process the cluster's {mismatch[1]}={mismatch[2]}"] if mismatch else []
+    return "; ".join([reason, *remedy, *seed_errors])
+
+
+def explain_lost_quorum(failed_voters: Mapping[Endpoint, str], voters: int) -> str:
+    """Return the likely cause of a lost quorum, given why connections to voters have failed."""
+    if not failed_voters:
+        return "too few voters answer in time; they are suspended, overloaded or cut off"
+    return f"{len(failed_voters)} of {voters} voters cannot be reached: {list_failures(failed_voters)}"
+
+
+def explain_eviction(
+    me: Endpoint, paused: float, verdict: str | None, failed_peers: Mapping[Endpoint, str]
+) -> str:
+    """Return the likely cause of this member's eviction.
+
+    Args:
+        me: Its address.
+        paused: The seconds for which it has recently not run; 0 without a pause.
+        verdict: The reason in the reports about it that it has heard.
+        failed_peers: Why its connections to members have recently failed.
+    """
+    if paused:
+        return f"this process did not run for {paused:.0f} s: it was suspended, or got no processor time"
+    if verdict in ("unhealthy", "replaced"):
+        return f"its observers reported that {REMOVAL_REASONS[verdict]}"
+    if failed_peers:
+        return f"the network failed: this member could not reach {list_failures(failed_peers)}"
+    return (
+        f"its observers got no answer at {me}, or their health check failed; check firewalls and packet loss"
+    )
+
+
+def list_failures(failures: Mapping[Endpoint, str]) -> str:
+    """Name some peers, each with the error of its connection."""
+    return list_some(f"{peer} ({failures[peer]})" for peer in sorted(failures))
+
+
+def list_some(items: Iterable[object]) -> str:
+    """Name the first few items, and count the others."""
+    names = [str(item) for item in items]
+    return ", ".join(names[:NAMED]) + (f" and {len(names) - NAMED} more" if len(names) > NAMED else "")

@@ -1,0 +1,219 @@
+"""Watches a running member for problems that no event of the protocol reports, and finds their causes."""
+
+from __future__ import annotations
+
+import asyncio
+from math import inf
+from typing import TYPE_CHECKING
+
+from rapid.protocol.outputs import (
+    Event,
+    Evicted,
+    Installed,
+    JoinDelayed,
+    LeaseRenewed,
+    OtherClusterFound,
+    Outranked,
+    QuorumLost,
+)
+from rapid.runtime import causes
+from rapid.runtime.clock import clock
+from rapid.runtime.lock_survey import find_grantor, lock_blocks
+from rapid.views.removals import main_reason
+from rapid.views.status import MemberState
+
+if TYPE_CHECKING:
+    from rapid.overlay.member import Endpoint, NodeId
+    from rapid.protocol.node import Node
+    from rapid.runtime.driver import Driver
+    from rapid.runtime.event_log import Lifecycle
+    from rapid.runtime.feed import Feed
+    from rapid.runtime.lease_client import LeaseClient
+    from rapid.runtime.options import Options
+    from rapid.transport.reachability import Outage
+
+JOIN_PATIENCE = 5.0
+"""Seconds after which a member that has not joined says why."""
+UNREACHABLE_AFTER = 8
+"""Probe intervals for which connections to a member must fail. A member that has failed is removed sooner."""
+BLOCKED_AFTER = 10
+"""Leases without a renewal, or without a call of the grantor of locks. A failover takes about half."""
+PAUSE = 2
+"""Probe intervals by which a check must be late to show that the process did not run."""
+PAUSE_KEPT = 30
+"""Probe intervals for which a pause or an outage counts as the cause of an eviction."""
+NAMED = 20
+"""The most unreachable members in the status."""
+
+
+class SelfCheck:
+    """Checks one member in each probe interval, and writes the results to its feed and its log.
+
+    It only observes: the node gets no input from it. All methods run on the library's thread.
+    """
+
+    def __init__(
+        self, feed: Feed, options: Options, driver: Driver, lease: LeaseClient, lifecycle: Lifecycle
+    ) -> None:
+        self.feed, self.options, self.driver, self.lease = feed, options, driver, lease
+        self.node: Node
+        self.unreachable: dict[Endpoint, Outage] = {}
+        self.other_cluster: tuple[float, OtherClusterFound] | None = None
+        """The last other cluster that was found, and when."""
+        self.started_at = self.installed_at = 0.0
+        self._lifecycle = lifecycle
+        self._interval = options.settings.probe_interval
+        self._timer: asyncio.TimerHandle | None = None
+        self._join_timer: asyncio.TimerHandle | None = None
+        self._checked_at = 0.0
+        self._pause = (-inf, 0.0)
+        """When the last pause of the process ended, and its seconds."""
+        self._last_outages: tuple[float, dict[Endpoint, Outage]] = (-inf, {})
+        self._could_work_since = inf
+        """Since when the member has been healthy, and has wanted a lease."""
+        self._renewed_at = -inf
+        self._node_id: NodeId | None = None
+        """The member's id in its last view. The node has another one by the time it reports an eviction."""
+
+    def start(self, node: Node) -> None:
+        """Begin to check. The port is bound."""
+        self.node = node
+        self.started_at = self._checked_at = clock()
+        self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
+
+    def await_join(self) -> None:
+        """Begin the wait after which the member says why it has not joined."""
+        if self._timer is not None:
+            self._join_timer = asyncio.get_running_loop().call_later(JOIN_PATIENCE, self._check_join)
+
+    def stop(self) -> None:
+        """End the timers, which would keep a closed member in memory."""
+        for timer in (self._timer, self._join_timer):
+            if timer is not None:
+                timer.cancel()
+        self._timer = None
+
+    def observe(self, event: Event) -> str:
+        """Take an event before the application does. Return its likely cause, if it is a problem."""
+        match event:
+            case LeaseRenewed():
+                self._renewed_at = clock()
+                if self.feed.blocked:
+                    self._check_work()
+            case Installed(configuration, cut):
+                self.installed_at, self._node_id, self.feed.delay = clock(), self.node.node_id, None
+                for joiner in cut.joined if cut is not None else ():
+                    self.driver.transport.outages.reached(joiner.endpoint)  # its predecessor had failed
+                    self.driver.transport.refusals.admitted(joiner.endpoint)
+                if self.unreachable:
+                    self._set_unreachable(
+                        {at: it for at, it in self.unreachable.items() if at in configuration}
+                    )
+            case Outranked():
+                self.feed.outranked = event
+                self._check_work()
+            case OtherClusterFound():
+                self.other_cluster = clock(), event
+            case QuorumLost() if self.feed.confirmed:  # a member with a state file begins without a quorum
+                return self._explain_lost_quorum()
+            case JoinDelayed(rejoining=False):
+                self.feed.delay = self.join_problem()
+            case Evicted():
+                self.feed.delay = cause = self._explain_eviction()
+                self.feed.journal.evictions.append((clock(), cause))
+                return cause
+        return ""
+
+    def join_problem(self) -> str | None:
+        """Return why the member is not admitted now, or None if it is not trying."""
+        if (reason := self.node.join_problem) is None:
+            return None
+        errors, transport = self.driver.seed_errors(), self.driver.transport
+        # a seed answers on the joiner's own connection, but observers must open one to the joiner
+        if transport.stats["messages_received"] and not transport.stats["streams_accepted"] and not errors:
+            errors = [f"no member has connected to {transport.me}: check `advertise`, and the firewall"]
+        return causes.explain_join(reason, errors)
+
+    def _tick(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
+        self._note_pause()
+        self.check_peers()
+        self._check_work()
+
+    def _note_pause(self) -> None:
+        before, self._checked_at = self._checked_at, clock()
+        if (late := self._checked_at - before - self._interval) > PAUSE * self._interval:
+            self._pause = self._checked_at, late + self._interval / 2
+
+    def _check_join(self) -> None:
+        if not self.feed.confirmed:  # it has resumed from a state file, and no majority has answered
+            self._lifecycle.still_without_quorum(self._explain_lost_quorum())
+        elif not self.feed.journal.evictions and (problem := self.join_problem()) is not None:
+            self.feed.delay = problem
+            self._lifecycle.still_joining(JOIN_PATIENCE, problem)
+
+    def check_peers(self) -> None:
+        """Update the members that cannot be reached."""
+        limit = UNREACHABLE_AFTER * self._interval
+        if outages := self._find_outages():
+            self._last_outages = clock(), outages
+        found = {at: it for at, it in outages.items() if it.last - it.first >= limit}
+        if found or self.unreachable:
+            self._set_unreachable(found)
+
+    def _set_unreachable(self, found: dict[Endpoint, Outage]) -> None:
+        before, self.unreachable = self.unreachable, dict(sorted(found.items())[:NAMED])
+        self.feed.unreachable = tuple(self.unreachable)
+        new = {at: outage.reason for at, outage in self.unreachable.items() if at not in before}
+        self._lifecycle.reachability_changed(new, [at for at in before if at not in found])
+
+    def _find_outages(self) -> dict[Endpoint, Outage]:
+        view = self.feed.view
+        outages = self.driver.transport.outages.current()
+        return {at: outage for at, outage in outages.items() if view is not None and at in view}
+
+    def _check_work(self) -> None:
+        if self.lease.is_wanted and self.feed.status.state is MemberState.HEALTHY:
+            self._could_work_since = min(self._could_work_since, clock())
+            obstacle = self._find_obstacle()
+        else:  # the state says why the member is not ready
+            self._could_work_since, obstacle = inf, None
+        # an outranked cluster has a line of its own in the log
+        if (obstacle is None) != (self.feed.blocked is None) and self.feed.outranked.rival is None:
+            self._lifecycle.work_blocked(obstacle)
+        self.feed.blocked = obstacle
+
+    def _find_obstacle(self) -> str | None:
+        """Return why a healthy member's exclusive work or locks cannot be served, or None."""
+        if self.feed.outranked.rival is not None:
+            self._could_work_since = clock()
+            return str(self.feed.outranked)
+        now, view = clock(), self.feed.view
+        since = max(self._could_work_since, self._pause[0])
+        limit = BLOCKED_AFTER * self.lease.durations.longest
+        if now - max(since, self._renewed_at) > limit:
+            return (
+                f"no exclusive work runs here, because the voters have granted no lease for over {limit:g} s"
+            )
+        for block in lock_blocks(self.lease):
+            if view is not None and now - max(since, block.polled_at) > limit:
+                grantor = find_grantor(view, block.name) or "which is not chosen yet"
+                return f"no lock is granted here: the grantor, {grantor}, has not called for over {limit:g} s"
+        return None
+
+    def _explain_lost_quorum(self) -> str:
+        view, outages = self.feed.view, self.driver.transport.outages.current()
+        voters = [*(voter.endpoint for voter in (view.voters if view else ())), *self.feed.seats]
+        failed = {voter: outages[voter].reason for voter in voters if voter in outages}
+        return causes.explain_lost_quorum(failed, len(voters))
+
+    def _explain_eviction(self) -> str:
+        self._note_pause()  # after a suspension, the news may come before the overdue check
+        ended, seconds = self._pause
+        paused = seconds if clock() - ended < PAUSE_KEPT * self._interval else 0.0
+        verdict = main_reason(self.feed.journal.reports_about(self._node_id)) if self._node_id else None
+        seen, earlier = self._last_outages  # the news of an eviction comes when the network works again
+        outages = (earlier if clock() - seen < PAUSE_KEPT * self._interval else {}) | self._find_outages()
+        view = self.feed.view
+        failed = {at: outage.reason for at, outage in outages.items() if view is not None and at in view}
+        return causes.explain_eviction(self.driver.transport.me, paused, verdict, failed)

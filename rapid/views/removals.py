@@ -1,0 +1,41 @@
+"""Removals together with the reports that led to them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import NamedTuple
+
+from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.overlay.cut import Removal
+
+_NO_VERDICT = (AlertReason.UNSTATED, AlertReason.REINFORCED)
+
+
+class Heard(NamedTuple):
+    """An alert about the view ``version``, and when it arrived."""
+
+    at: float
+    version: int
+    alert: Alert
+
+
+class Removed(NamedTuple):
+    """A removal, the first view without the member, and the reports that led to it."""
+
+    at: float
+    removal: Removal
+    cluster_id: str
+    version: int
+    skipped: int | None
+    """The number of missed views, in any of which it may have happened. None without a gap."""
+    reports: tuple[Heard, ...]
+
+
+def main_reason(reports: tuple[Heard, ...]) -> str | None:
+    """Return the reason that most of these reports give for a failure, or None if none gives one."""
+    reasons = Counter(
+        AlertReason.SILENT if alert.status is Status.UNREACHABLE else alert.reason for _, _, alert in reports
+    )
+    verdicts = [reason for reason in reasons if reason not in _NO_VERDICT]
+    # in a tie, any other reason says more than silence
+    return max(verdicts, key=lambda one: (reasons[one], one)).name.lower() if verdicts else None
