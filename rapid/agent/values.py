@@ -75,7 +75,7 @@ def read_shared_secrets(value: object, doubts: list[str]) -> str:
     items = value if isinstance(value, list) else [value]
     if not all(isinstance(item, str) for item in items):
         raise ValueError("expected text in quotation marks, or a list of texts")
-    return trim("\n".join(items))
+    return trim("\n".join(map(str, items)))
 
 
 def read_free_text(value: object, doubts: list[str]) -> str:

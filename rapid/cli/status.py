@@ -179,8 +179,8 @@ def _describe_work(block: Report) -> str:
     if block["kind"] == "locks":
         return f"{name}: {running} held, {block['items'] - running} waiting" if block["items"] else ""
     if block["kind"] == "singleton":
-        return name if running else f"{name} (stopped)" * bool(block["owned"])
-    stopped = block["owned"] - running
+        return name if running else f"{name} (stopped)" if block["owned"] else ""
+    stopped: int = block["owned"] - running
     return f"{name} {running}/{block['items']}" + f" ({stopped} stopped)" * (stopped > 0)
 
 
