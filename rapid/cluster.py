@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from dataclasses import replace
 from os import PathLike
 from typing import TYPE_CHECKING
 
-from rapid import deprecated
+from rapid import __version__, deprecated
 from rapid.arguments import require_bool, require_callable, require_whole
 from rapid.durations import Duration, require_seconds, to_seconds
 from rapid.errors import (
@@ -40,7 +39,6 @@ from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
-    from rapid.detection.alert import Alert
     from rapid.overlay.configuration import Configuration
     from rapid.protocol.node import Node
     from rapid.runtime.health_checks import HealthCheck
@@ -156,6 +154,7 @@ class Cluster(Lifetime):
             cluster_id=None if cluster_id is None else _cluster_id(cluster_id),
             cluster_name=cluster_name,
             state=state,
+            release=__version__,
         )
         if is_wildcard((known_as := advertised or own).host):
             raise EndpointError(
@@ -271,7 +270,7 @@ class Cluster(Lifetime):
             if not limit.expired():
                 raise
             problem = f"timed out after {timeout} s waiting for an agreement on the update; it may still come"
-            raise WaitTimeout(problem) from error
+            raise WaitTimeout(self._feed.explain(problem)) from error
 
     async def release_seat(
         self,
@@ -487,7 +486,8 @@ class Cluster(Lifetime):
                 what for what, asked in ((sized, size), ("the predicate", predicate)) if asked
             )
             found = f"{self.view.size} present in version {self.view.version}"
-            raise WaitTimeout(f"timed out after {timeout} s waiting for {wanted} ({found})") from error
+            problem = f"timed out after {timeout} s waiting for {wanted} ({found})"
+            raise WaitTimeout(self._feed.explain(problem)) from error
         finally:
             changes.close()
         raise StateError("the member was closed before such a view came")
@@ -621,10 +621,6 @@ class Cluster(Lifetime):
 
     def _count(self, what: str) -> None:
         self._require_bound().count(what)
-
-    def _hear_alerts(self, alerted: Callable[[Configuration, Alert], None]) -> None:
-        """Have ``alerted`` called with each new alert, on the library's thread; before :meth:`start`."""
-        self._options = replace(self._options, alerted=alerted)
 
 
 async def _ring_changes(changes: Changes, follower: RingFollower[Key]) -> AsyncIterator[RingChange[Key]]:

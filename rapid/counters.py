@@ -73,6 +73,7 @@ COUNTERS: Final[dict[str, str]] = {
     "bytes_received": "Bytes of all frames that were read from streams.",
     "messages_received": "Valid messages that were received from peers.",
     "messages_skipped": "Large messages that were not read because this member has no use for them.",
+    "status_requests": "Requests for this member's status that it answered, such as those of `rapid status`.",
     "streams_accepted": "Streams that peers opened to this member.",
     "streams_broken": "Streams from peers that broke.",
     "streams_timed_out": "Streams from peers that were ended because no frame came for too long.",
@@ -172,6 +173,7 @@ COUNTERS: Final[dict[str, str]] = {
     # valid messages that had no effect
     "rejected": "Messages, or parts of them, that were valid but had no effect, by reason.",
     "rejected:stream": "A peer opened a stream when there were too many, none of them quiet.",
+    "rejected:status": "A client asked for the status when more than ten requests a second came.",
     "rejected:method": "A client called a gRPC method that does not exist.",
     "rejected:certificate_identity": "The sender's certificate does not name the sender's host.",
     "rejected:other_cluster_name": "The sender's cluster has another name.",

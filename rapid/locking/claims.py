@@ -111,6 +111,8 @@ class Claims:
         self._news: dict[int, Claim] = {}
         self._unconfirmed: list[Claim] = []
         self.all: dict[int, Claim] = {}
+        self.polled_at: float = self._clock()
+        """When a grantor last reached this block."""
         self.changed: Wakeup = Wakeup()
         self.end: str = ""
         """Why the block takes no further claims, once it has begun to end."""
@@ -132,7 +134,8 @@ class Claims:
         """Surround the body of a claim whose wait is over, or raise its refusal."""
         if claim.verdict is None:
             cause = "it is held, or no grantor is ready" if claim.waits else "no grantor is ready"
-            raise WaitTimeout(f"no grant of the lock {claim.name!r} within {claim.timeout:g} s: {cause}")
+            problem = f"no grant of the lock {claim.name!r} within {claim.timeout:g} s"
+            raise WaitTimeout(self._client.explain(problem, cause))
         if not isinstance(held := claim.verdict, HeldLock):
             if not (optional and isinstance(held, WaitTimeout)):
                 raise held
@@ -214,6 +217,7 @@ class Claims:
             self._take(verdicts, tenure)
         if not polls:
             return b""
+        self.polled_at = self._clock()
         is_new, tenure.session = session != tenure.session, session
         if is_new:
             self.changed.fire()

@@ -23,6 +23,7 @@ from rapid.runtime.futures import uncancellable_future
 from rapid.runtime.kept_items import Kept
 from rapid.runtime.lock_survey import PREFIX
 from rapid.runtime.no_loop import require_no_loop
+from rapid.views.lock_status import LockStatus
 from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap
 from rapid.views.work_status import SAMPLE, WorkStatus
 from rapid.work.singleton import singleton
@@ -112,6 +113,21 @@ class Service:
         count, held = len(self.claims.all), tuple(claim.name for claim in self.claims.list_held())
         return WorkStatus("locks", self._name, count, count, len(held), held[:SAMPLE], 0, 0, False)
 
+    @property
+    def name(self) -> str:
+        return self._name
+
+    @property
+    def polled_at(self) -> float:
+        return self.claims.polled_at
+
+    def list_locks(self) -> list[LockStatus]:
+        now, claims = clock(), self.claims.all.copy().values()
+        return [
+            LockStatus(self._name, c.name, c.limit, str(c.held.token) if c.held else None, now - c.since)
+            for c in claims
+        ]
+
     def _start(self) -> None:
         self._main = self._loop.create_task(self._run())
         self._main.add_done_callback(lambda task: self._end(None if task.cancelled() else task.exception()))
@@ -168,8 +184,7 @@ class Service:
         self.claims.stop("the member leaves, or is closed")
 
     async def _list(self, sender: Endpoint, payload: bytes) -> bytes:
-        now, claims = clock(), self.claims.all.copy().values()
-        rows = [(self._name, c.name, c.limit, c.held and str(c.held.token), now - c.since) for c in claims]
+        rows = [(it.block, it.name, it.limit, it.token, it.seconds) for it in self.list_locks()]
         return json.dumps(rows).encode()
 
 

@@ -39,6 +39,10 @@ class Removal:
     """The member's last metadata. Empty inside the protocol, which does not need them."""
     votes: bool = field(default=True, compare=False)
     """Whether the member was a voter."""
+    reason: str | None = field(default=None, compare=False)
+    """``"left"``, or what most of its observers reported: ``"silent"`` (no answer), ``"refused"`` (nothing
+    listens), ``"unhealthy"`` (the health check) or ``"replaced"`` (another process answers). It is not
+    agreed on: it is None where no report has reached this member, and after a :class:`ViewGap`."""
 
     @property
     def member(self) -> Member:

@@ -33,7 +33,7 @@ from rapid.protocol.outputs import ForceNewClusterRejected, Output
 from rapid.protocol.parts import Parts
 from rapid.protocol.persistence import Persistence
 from rapid.protocol.recovery.forcing import Forcing
-from rapid.protocol.states import Closed, New, Rejoining
+from rapid.protocol.states import Closed, Joining, New, Rejoining
 from rapid.protocol.steps import STEPS
 from rapid.protocol.steps.common import on_other_name, on_refused
 from rapid.protocol.transitions import (
@@ -107,6 +107,12 @@ class Node:
     def is_leaving(self) -> bool:
         """Whether this process is about to leave."""
         return self._parts.state.leave is not None
+
+    @property
+    def join_problem(self) -> str | None:
+        """Why this process is not admitted yet, or still expects members; None if it waits for neither."""
+        state = self._parts.state
+        return state.reason if isinstance(state, Joining | Rejoining | Membership) and state.timer else None
 
     @property
     def wanted(self) -> Member | None:

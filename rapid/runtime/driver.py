@@ -179,6 +179,11 @@ class Driver:
         return self._transport
 
     @property
+    def seeds(self) -> Sequence[Endpoint]:
+        """The addresses of the seeds at the last look-up."""
+        return self._seeds
+
+    @property
     def is_stopping(self) -> bool:
         """Whether the node takes no inputs any more."""
         return self._stopping.is_set()

@@ -102,6 +102,15 @@ class LeaseClient:
         return self._feed.closed
 
     @property
+    def is_wanted(self) -> bool:
+        """Whether any holder needs the lease."""
+        return bool(self._holders)
+
+    def explain(self, problem: str, guess: str = "") -> str:
+        """Add the cause that the member knows, or else ``guess``, to the text of an error."""
+        return self._feed.explain(problem, guess)
+
+    @property
     def blocks(self) -> tuple[Block, ...]:
         """The blocks that are entered."""
         return tuple(self._blocks)

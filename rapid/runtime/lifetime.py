@@ -23,6 +23,7 @@ from rapid.log_thread import FLUSH_TIMEOUT
 from rapid.overlay.member import (
     Endpoint,
 )
+from rapid.runtime.causes import explain_error
 from rapid.runtime.environment import environment
 from rapid.runtime.feed import Feed
 from rapid.runtime.loading import loaded
@@ -185,7 +186,7 @@ class Lifetime:
         if run is None or self._feed.view is None or self._closed or self._feed.closed:
             await self._abandon()
             return
-        self._feed.departs = True
+        before, self._feed.departs = self._feed.status, True
         timeout = self._options.settings.leave_timeout
         agreed = False
         try:
@@ -201,7 +202,9 @@ class Lifetime:
             raise LeaveTimeout(
                 "exclusive work has not ended in time, so this member could not leave; it is closed"
                 if still_works
-                else f"the others did not agree to remove this member within {timeout} s; it is closed"
+                else explain_error(
+                    f"the others did not agree to remove this member within {timeout} s; it is closed", before
+                )
             )
 
     async def close(self) -> None:

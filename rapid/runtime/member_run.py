@@ -8,13 +8,14 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
 from rapid.detection.failure_detector import WindowedDetector
 from rapid.errors import JoinError, MetadataError, QuorumError, StateError, StateFileError
 from rapid.overlay.member import LEVEL_KEY, Endpoint, Member, NodeId, checked_metadata
-from rapid.protocol.events import NetworkQuality, Outranked, VotersMissing
+from rapid.protocol.events import NetworkQuality, VotersMissing
 from rapid.protocol.join.join_timer import is_bootstrapped
 from rapid.protocol.lease.offers import IDLE
 from rapid.protocol.node import Node
@@ -29,20 +30,24 @@ from rapid.protocol.outputs import (
     Seated,
 )
 from rapid.runtime import process_exit
+from rapid.runtime.causes import explain_join
 from rapid.runtime.clock import wall_clock_origin
 from rapid.runtime.contained import contained
 from rapid.runtime.core import Core
 from rapid.runtime.driver import Driver
-from rapid.runtime.event_log import Lifecycle, explained
+from rapid.runtime.event_log import Lifecycle
 from rapid.runtime.feed import Feed
 from rapid.runtime.futures import fail, resolve, uncancellable_future
 from rapid.runtime.lease_client import LeaseClient
+from rapid.runtime.member_report import encode_report
 from rapid.runtime.options import Options
+from rapid.runtime.self_check import SelfCheck
 from rapid.views.translator import ChangeTranslator
 from rapid.views.view import View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
     from rapid.transport.calls import Calls
+    from rapid.transport.transport import Transport
 
 
 @dataclass(eq=False)
@@ -92,8 +97,10 @@ class MemberRun:
 
         def make(me: Endpoint, rng: Random) -> Core:
             own = replace(options, failure_detector=failure_detector, tick_origin=wall_clock_origin())
-            self._node = Node(me, rng, own)
+            self._node = Node(me, rng, replace(own, alerted=feed.journal.alerted))
             self._lifecycle.listening(me, self.node_id)
+            self._self_check.start(self._node)
+            self.transport.status.describe = partial(encode_report, self._self_check)
             return self._node
 
         self._driver = Driver(make, options, self._handle_event, self._handle_end)
@@ -101,6 +108,7 @@ class MemberRun:
         self.call, self.call_later = self._driver.call, self._driver.call_later
         self.use_lease, self.release = self._driver.use_lease, self._driver.release
         self.lease = LeaseClient(self, feed, options.settings, idle=options.metadata.items() >= IDLE.items())
+        self._self_check = SelfCheck(feed, options, self._driver, self.lease, self._lifecycle)
         self._calls: Calls | None = None
         self._calls_lock = threading.Lock()
         self.farewell: Callable[[Callable[[], None]], None] = lambda leave: leave()
@@ -115,6 +123,7 @@ class MemberRun:
     def join(self) -> Future[View]:
         """Join or start a cluster. Gives the first view with all expected members, or :class:`JoinError`."""
         self._driver.join()
+        self._driver.call(self._self_check.await_join)
         return self._joined
 
     def force_new_cluster(self) -> Future[View]:
@@ -220,6 +229,11 @@ class MemberRun:
                     self._calls = Calls(self._driver.transport, lambda: self._feed.view, lambda: self.node_id)
         return self._calls
 
+    @property
+    def transport(self) -> Transport:
+        """The transport, once the port is bound. Only for the driver's thread."""
+        return self._driver.transport
+
     def counts(self) -> Counter[str]:
         return self._driver.counts()
 
@@ -241,11 +255,14 @@ class MemberRun:
             if isinstance(event, Left):
                 self._end()
             return
+        cause = self._self_check.observe(event)
         if isinstance(event, LeaseRenewed):
             self.lease.on_renewed(event)
             return
         before = self._translator.view
         change = self._translator.change(event)
+        if isinstance(change, ViewChange | ViewGap):
+            change = self._feed.journal.record(change, before)
         if isinstance(event, Installed | Seated):
             self._feed.seats = tuple(seat.endpoint for seat in event.configuration.seats)
             self._lifecycle.seats_changed(event.configuration)
@@ -262,7 +279,7 @@ class MemberRun:
             self._settle_updates(change.view, event.configuration.member(self.endpoint))
             self._driver.call(self._correct_marks)
         else:
-            self._lifecycle.happened(event, self._driver.seed_errors())
+            self._lifecycle.happened(event, self._driver.seed_errors(), cause)
             self._on_event(event, was_member=before is not None)
 
     def _on_view(self, view: View, before: View | None) -> None:
@@ -328,14 +345,10 @@ class MemberRun:
         match event:
             case JoinFailed(reason, leaving):
                 self._on_join_failed(reason, leaving=leaving, was_member=was_member)
-            case Outranked():
-                self._feed.outranked = event
             case NetworkQuality(degraded):
                 self._feed.degraded = degraded
             case VotersMissing():
                 self._feed.missing = event
-            case Evicted(rejoining=True):
-                self._feed.missing = VotersMissing((), 0)
             case Left(agreed):
                 resolve(self._left, agreed)
             case Evicted(rejoining=False):
@@ -345,7 +358,7 @@ class MemberRun:
 
     def _on_join_failed(self, reason: str, *, leaving: bool, was_member: bool) -> None:
         self._failed = True
-        fail(self._joined, JoinError(explained(reason, self._driver.seed_errors())))
+        fail(self._joined, JoinError(explain_join(reason, self._driver.seed_errors())))
         if leaving:
             self._driver.stop(self.exit_timeout)
         elif was_member:
@@ -366,6 +379,7 @@ class MemberRun:
 
     def _handle_end(self, error: BaseException | None) -> None:
         process_exit.unregister(self)
+        self._self_check.stop()
         self._lifecycle.ended(error)
         self._feed.close(error)
         if isinstance(error, StateFileError):

@@ -36,6 +36,8 @@ class Options(NodeOptions):
     health_check: HealthCheck | None = None
     tls: TLS | None = None
     state: str | os.PathLike[str] | None = None
+    release: str = ""
+    """The version of the library, for the status."""
 
     def __post_init__(self) -> None:
         if not isinstance(self.settings, Settings):

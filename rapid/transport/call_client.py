@@ -219,8 +219,10 @@ class RemoteLink(Link):
                 self._tasks.append(self.transport.spawn(self._write(stream)))
                 await self._read(stream)
         except TimeoutError:
+            self.transport.outages.failed(self._peer, "timed out")
             self.end("the connection timed out")
         except OSError as error:
+            self.transport.outages.failed(self._peer, str(error))
             self.end(str(error))
         except WireError:
             self.transport.stats["malformed:call"] += 1
@@ -242,12 +244,15 @@ class RemoteLink(Link):
         metadata = ((SENDER, str(transport.me).encode()), (NODE_ID, bytes(self.node_id)), EXTENDED)
         stream = self._channel.stream_stream(CALLS_METHOD)(metadata=metadata)
         if greeting := await await_greeting(stream, timeout):
+            transport.outages.reached(self._peer)
             self._is_extended = EXTENDED in greeting
             if not self._is_extended:
                 self._outbox.limit_frames(transport.settings.message_limit)
             return stream
         transport.resolver.forget(self._peer.host)
         code, details = await stream.code(), str(await stream.details() or "")
+        if code is grpc.StatusCode.UNAVAILABLE:
+            transport.outages.failed(self._peer, explain(details))
         if code is grpc.StatusCode.UNIMPLEMENTED:
             self.end("it serves no calls, or runs a release without them", unsent=ServiceAbsent)
         else:

@@ -26,7 +26,9 @@ from rapid.transport.grpc_import import grpc, let_children_end, require_usable, 
 from rapid.transport.grpc_options import Options, server_options
 from rapid.transport.outbound_stream import OutboundStream, tcp_listens
 from rapid.transport.pure_protobuf import warn_of_pure_protobuf
+from rapid.transport.reachability import Outages, Refusals
 from rapid.transport.resolver import Resolver, is_address, target
+from rapid.transport.status_service import STATUS_METHOD, StatusService
 from rapid.transport.streams import CALLS_METHOD, METHOD, InboundStream, Stream
 
 if TYPE_CHECKING:
@@ -128,6 +130,9 @@ class Transport:
         """Held while a large frame is read."""
         self.resolver: Resolver = Resolver(stats)
         self.openings: Openings = Openings(stats)
+        self.outages: Outages = Outages(self.loop.time)
+        self.refusals: Refusals = Refusals(self.loop.time)
+        self.status: StatusService = StatusService(stats)
         self._refusal = refusal
         self.capacity: Capacity = capacity()
         self._logged: set[str] = set()
@@ -154,17 +159,26 @@ class Transport:
         assert self._me is not None, "no stream exists before serve()"
         return self._me
 
-    async def bind(self, listen: Endpoint) -> Endpoint:
-        """Bind the port, and return the endpoint with the actual port.
+    @property
+    def inbound(self) -> tuple[InboundStream, ...]:
+        """The streams that peers have opened."""
+        return tuple(self._inbound)
 
-        Raises :class:`BindError`, and :class:`TLSError` when the certificates are not valid.
-        """
+    def load_credentials(self) -> None:
+        """Prepare :meth:`dial`. Raises :class:`TLSError` when the certificates are not valid."""
         require_usable()
         if self.tls is not None:
             # imported only when TLS is used
             from rapid.transport.credentials import Credentials
 
             self._credentials = Credentials(self.tls, self.stats)
+
+    async def bind(self, listen: Endpoint) -> Endpoint:
+        """Bind the port, and return the endpoint with the actual port.
+
+        Raises :class:`BindError`, and :class:`TLSError` when the certificates are not valid.
+        """
+        self.load_credentials()
         self._virtual = virtual_hosts.get(listen.host)
         if self._virtual is not None:
             if self.tls is not None:
@@ -225,6 +239,7 @@ class Transport:
         self._outbound[to] = stream  # the dict is in the order of last use
         if type(message) is JoinRequest:
             stream.to_seed = True
+        self.refusals.note(message, to, None)
         stream.put(self._encode(message, to))
 
     def release_seeds(self) -> None:
@@ -244,6 +259,7 @@ class Transport:
         if not isinstance(token, Stream) or token.closed or self.closed:
             self.stats["dropped:reply"] += 1
             return
+        self.refusals.note(message, token.sender, token.find_source)
         token.put(self._encode(message, token.sender, token.join_attempt))
 
     def _encode(self, message: Message, to: Endpoint | None, attempt: int = 0) -> Encoded:
@@ -259,7 +275,7 @@ class Transport:
 
     async def close(self) -> None:
         """Send queued messages for a short time, then end all streams and free the port."""
-        self.closed = True
+        self.closed, self.status.describe = True, None
         if self._sweep is not None:
             self._sweep.cancel()
         streams = (*self._outbound.values(), *self._inbound)
@@ -339,6 +355,7 @@ class Transport:
     def stream_opened(self, endpoint: Endpoint) -> None:
         """Note that a stream to this peer is open."""
         self.openings.opened(endpoint)
+        self.outages.reached(endpoint)
         self._logged.discard(EXHAUSTED)
 
     def _is_new(self, event: str) -> bool:
@@ -357,6 +374,7 @@ class Transport:
             return  # a report would make the joiner ask again, and displace another
         self.resolver.forget(endpoint.host)
         self.stats["streams_failed"] += 1
+        self.outages.failed(endpoint, reason)
         self._failures.pop(endpoint, None)
         self._failures[endpoint] = asyncio.get_running_loop().time(), reason
         if len(self._failures) > FAILURES_LIMIT:
@@ -438,7 +456,7 @@ class _StreamHandler(grpc.RpcMethodHandler):  # type: ignore[misc]  # grpc is un
 
 
 class _Service(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc is untyped
-    """Serves the streams of the protocol and of calls. Calls of other methods are counted."""
+    """Serves the streams of the protocol, of calls and of the status. Calls of other methods are counted."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
@@ -450,6 +468,8 @@ class _Service(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc is untyped
         if details.method == CALLS_METHOD:
             calls = self._transport.calls
             return None if calls is None else _StreamHandler(self._exchange_calls)
+        if details.method == STATUS_METHOD:
+            return _StreamHandler(self._transport.status.serve)
         self._transport.stats["rejected:method"] += 1
         return None
 

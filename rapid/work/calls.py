@@ -147,7 +147,7 @@ def _explain(block: BlockState[Key], item: Key, reason: str) -> NotExecuted:
     assert view is not None, "a block is entered after the start"
     if not reason and block.table and item not in block.table:
         return UnknownItem(f"{message}: the placing function does not return it")
-    return NotExecuted(f"{message}: {reason or explain_no_owner(block.job, view)}")
+    return NotExecuted(block.client.explain(f"{message}: {reason or explain_no_owner(block.job, view)}"))
 
 
 def copy_from(data: Payload, start: int) -> bytes:
