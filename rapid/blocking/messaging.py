@@ -34,6 +34,9 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
         from rapid.messaging import block  # imported lazily for a faster start
 
         member = unwrap(cluster)
+        for field, function in (("handle", handle), ("missed", missed)):
+            if function is not None:  # the block below sees only the wrapper
+                block.require_function(field, function, "a plain function")
         self._messages = block.messages(
             member,
             name,

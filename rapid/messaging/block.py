@@ -53,6 +53,20 @@ Handler = Callable[[Member, bytes], Awaitable[bytes | None] | bytes | None]
 """Takes the sender and the payload of a message or a call. Its result answers a call."""
 
 
+def require_name(field: str, name: object, prefix: str = "") -> None:
+    """Raise :class:`SettingsError` unless a block can have this name after the prefix."""
+    limit = NAME_LIMIT - len(prefix)
+    if not isinstance(name, str) or not name.isprintable() or len(name.encode()) > limit:
+        raise SettingsError(field, f"{name!r:.80}; take printable text of at most {limit} bytes")
+
+
+def require_function(field: str, function: object, instead: str) -> None:
+    """Raise :class:`SettingsError` unless a call of the function runs its body."""
+    require_callable(field, function, instead)
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise SettingsError(field, f"{function!r} yields, so a call would not run it; give {instead}")
+
+
 class messages:  # noqa: N801 - it reads like a function: async with rapid.messages(...)
     """Exchange messages with the members that are in a block of the same name. It needs no lease or quorum::
 
@@ -98,12 +112,11 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         if not isinstance(cluster, Cluster):
             advice = "for threads use rapid.blocking.messages"
             raise SettingsError("cluster", f"expected a rapid.Cluster, not {cluster!r}; {advice}")
-        if not isinstance(name, str) or not name.isprintable() or len(name.encode()) > NAME_LIMIT:
-            raise SettingsError("name", f"{name!r:.80}; take printable text of at most {NAME_LIMIT} bytes")
+        require_name("name", name)
         if handle is not None:
-            require_callable("handle", handle, "a function of a sender and a payload")
+            require_function("handle", handle, "a function of a sender and a payload")
         if missed is not None:
-            require_callable("missed", missed, "a function without arguments")
+            require_function("missed", missed, "a function without arguments")
         require_whole("queue_limit", queue_limit, 1)
         self._cluster = cluster
         self._name = name

@@ -1,6 +1,10 @@
 """Messages on real connections, where small calls overtake large ones, and for threads."""
 
 import queue
+import threading
+from functools import partial
+
+import pytest
 
 import rapid
 from rapid import blocking
@@ -30,3 +34,21 @@ def test_threads_get_large_and_small_messages_in_order():
             assert peers.members == (b.me,)
             assert peers.call(b.me, b"one") == b"ONE"
             assert peers.gather(b"all") == {b.me: b"ALL"}
+
+
+def test_a_function_that_would_never_run_is_refused():
+    async def awaits(*_): ...
+
+    def yields(*_):
+        yield
+
+    cluster = blocking.Cluster("127.0.0.1:0")
+    for field in ("handle", "missed"):
+        for function, reason in ((awaits, "is async"), (partial(awaits), "is async"), (yields, "yields")):
+            with pytest.raises(rapid.SettingsError, match=f"^{field}: .* {reason}"):
+                blocking.messages(cluster, "topic", **{field: function})
+
+    missed = threading.Event()
+    with cluster, blocking.messages(cluster, "topic", lambda *_: awaits(), missed=missed.set) as peers:
+        peers.publish(b"lost")
+        assert missed.wait(30)
