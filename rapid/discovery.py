@@ -168,14 +168,25 @@ def directory(path: str | os.PathLike[str]) -> SeedProvider:
 
     Args:
         path: The directory, on a local disk. It is created if necessary, for this user alone. Whoever may
-            write there can add seeds.
+            write there can add seeds. ``~`` is the home directory. A relative path is logged as a warning,
+            because a process that starts in another folder would found a second cluster.
 
     Raises:
-        SettingsError: The path is empty.
+        SettingsError: The path is empty, or names the home of an unknown user.
     """
     if not isinstance(path, str | os.PathLike) or not os.fspath(path):
         raise SettingsError("seeds", f"{path!r} is not a path; give the directory that the members share")
-    return Directory(Path(path).absolute())
+    expanded = _expand_home(path)
+    return Directory(expanded.absolute(), is_relative=not expanded.is_absolute())
+
+
+def _expand_home(path: str | os.PathLike[str]) -> Path:
+    try:
+        return Path(path).expanduser()
+    except RuntimeError:
+        raise SettingsError(
+            "seeds", f"{os.fspath(path)!r} has no known home; give an absolute path"
+        ) from None
 
 
 def file(path: str | os.PathLike[str]) -> SeedProvider:
@@ -184,13 +195,15 @@ def file(path: str | os.PathLike[str]) -> SeedProvider:
     The file is read at each look-up. Replace it with a rename, so that it is never read when half written.
 
     Args:
-        path: The file, of at most 1 MiB. It need not exist yet.
+        path: The file, of at most 1 MiB. It need not exist yet. ``~`` is the home directory.
 
     Raises:
         SettingsError: The path is empty.
     """
     if not isinstance(path, str | os.PathLike) or not os.fspath(path):
         raise SettingsError("seeds", f"{path!r} is not a path; give the file that lists the seeds")
+
+    path = path if Path(path).exists() else _expand_home(path)  # a folder named ~ keeps its meaning
 
     def read() -> bytes:
         if Path(path).is_dir():

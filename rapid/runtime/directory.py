@@ -1,19 +1,23 @@
 """Seeds that register themselves in a directory, where a file lock shows who is alive.
 
 Each member has a file, named by its time of registration, and locks it for as long as it runs. The file has
-one JSON object on each line; later lines add a node id, or change whether the member is a seed.
+one JSON object on each line; later lines add a node id, or change whether the member is a seed. A seed
+touches its file at each ``HEARTBEAT``, because a suspended process keeps its lock.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 from contextlib import suppress
 from functools import cache
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
 from rapid.errors import BindError, EndpointError
+from rapid.log import log
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.runtime.clock import wall_clock_ns
@@ -25,6 +29,10 @@ KEPT_DEAD = 60.0
 ENDED_LIMIT = 4096
 """Node ids of ended members that a member remembers."""
 SIZE_LIMIT = 1 << 20
+HEARTBEAT = 2.0
+"""Seconds between the updates of a seed's modification time."""
+STALE_AFTER = 3 * HEARTBEAT
+"""Seconds without one after which a seed comes last, so that another one founds the cluster."""
 
 _descriptors: set[int] = set()
 """The open files of this process. A forked child closes them, or it would keep a dead parent's lock."""
@@ -60,73 +68,63 @@ class _Entry:
                 self.node_ids += map(NodeId.parse, fields.get("node_ids", ()))
                 self.fields |= fields
 
+    def is_stale(self) -> bool:
+        """Return whether the member's heartbeat has stopped. Those of 0.3.0 have none."""
+        return (
+            "beats" in self.fields
+            and os.fstat(self.descriptor).st_mtime < wall_clock_ns() / 1e9 - STALE_AFTER
+        )
+
     def seed(self) -> Endpoint | None:
         with suppress(EndpointError):
             return Endpoint.parse(str(self.fields.get("endpoint"))) if self.fields.get("seed") else None
         return None
 
 
-class Registration:
-    """One member's file in a directory, and what it has learned from the others. A seed provider.
+class _Files:
+    """A locked file of this process, and the files of the others that have the same suffix."""
 
-    It reads and writes on the library's thread, as the state file does: the directory is on a local disk.
-    """
-
-    def __init__(self, path: Path, cluster_name: str | None) -> None:
-        self.ended = BoundedDict[NodeId, None](ENDED_LIMIT)
-        """The node ids of members that have ended for good, as of the last look-up."""
+    def __init__(self, path: Path, cluster_name: str | None, suffix: str) -> None:
         self._path = path
         self._cluster_name = cluster_name
+        self._suffix = suffix
         self._entries: dict[str, _Entry] = {}
         self._dead: dict[str, None] = {}
+        self._unreadable: dict[str, None] = {}
         self._name = ""
         self._locks: list[int] = []
         """This member's file, and earlier ones that were deleted: the others may still have them open."""
         self._lines = b""
-        self._is_seed = False
-        self._node_ids: tuple[NodeId, ...] = ()
-
-    def register(self, me: Endpoint) -> None:
-        """Create this member's file. Raises :class:`BindError`."""
-        self._name = f"{wall_clock_ns():020d}-{environment().random.getrandbits(32):08x}{SUFFIX}"
-        self._lines = _line(endpoint=str(me), cluster_name=self._cluster_name, machine=_machine())
-        try:
-            self._scan()
-            if not self._entries:  # nobody is left to learn of these ends
-                self._delete_dead(0.0)
-            self._create()
-        except OSError as error:
-            raise BindError(
-                f"cannot register in the directory {self._path}: {error}; give one on a local disk that this "
-                "user may write"
-            ) from error
-
-    def update(self, node_ids: tuple[NodeId, ...], *, is_seed: bool) -> None:
-        """Record the node ids that end with this process, before any other member hears of them."""
-        if (node_ids, is_seed) != (self._node_ids, self._is_seed) and self._locks:
-            self._node_ids, self._is_seed = node_ids, is_seed
-            line = _line(node_ids=[str(node_id) for node_id in node_ids], seed=is_seed)
-            self._lines += line
-            for descriptor in self._locks:
-                os.write(descriptor, line)
-
-    async def __call__(self) -> list[Endpoint]:
-        """Return the living voters, the oldest first."""
-        if self._locks and not (self._path / self._name).exists():
-            self._create()  # somebody has emptied the directory
-        self._scan()
-        self._delete_dead(KEPT_DEAD)
-        entries = [entry for _, entry in sorted(self._entries.items())]
-        ours = [one for one in entries if self._cluster_name in (None, one.fields.get("cluster_name"))]
-        return list(dict.fromkeys(seed for entry in ours if (seed := entry.seed()) is not None))
 
     def close(self) -> None:
         """Release the lock. Call it when the member can send nothing more."""
+        self._close_entries()
+        while self._locks:
+            _close(self._locks.pop(), unlock=True)
+
+    def _close_entries(self) -> None:
         for entry in self._entries.values():
             _close(entry.descriptor)
         self._entries.clear()
-        while self._locks:
-            _close(self._locks.pop(), unlock=True)
+
+    def _prepare(self, **fields: object) -> None:
+        self._name = f"{wall_clock_ns():020d}-{environment().random.getrandbits(32):08x}{self._suffix}"
+        self._lines = _line(cluster_name=self._cluster_name, machine=_machine(), **fields)
+
+    def _ours(self) -> list[_Entry]:
+        """Return the living files of this cluster, the oldest first."""
+        entries = [entry for _, entry in sorted(self._entries.items())]
+        return [one for one in entries if self._cluster_name in (None, one.fields.get("cluster_name"))]
+
+    def _explain(self, error: OSError) -> BindError:
+        owner = ""
+        with suppress(OSError):
+            if (user := self._path.stat().st_uid) != os.geteuid():
+                owner = f" (it belongs to user {user}, and this is user {os.geteuid()})"
+        return BindError(
+            f"cannot register in the directory {self._path}{owner}: {error}; give one on a local disk that "
+            "this user may write"
+        )
 
     def _create(self) -> None:
         import fcntl
@@ -137,6 +135,8 @@ class Registration:
         self._locks.append(descriptor := _open(hidden, os.O_WRONLY | os.O_CREAT | os.O_EXCL))
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            with suppress(OSError):  # some file systems have no modes
+                os.fchmod(descriptor, 0o644)  # whatever the umask: the service must read root's file
             os.write(descriptor, self._lines)
             hidden.rename(self._path / self._name)
         except OSError:
@@ -144,18 +144,19 @@ class Registration:
             hidden.unlink(missing_ok=True)
             raise
 
-    def _scan(self) -> None:
-        """Open the new files, and note the members that have ended."""
+    def _scan(self) -> list[_Entry]:
+        """Open the new files, and return those whose lock has become free."""
         try:
             with os.scandir(self._path) as files:
-                names = [file.name for file in files if file.name.endswith(SUFFIX) and file.is_file()]
+                names = [file.name for file in files if file.name.endswith(self._suffix) and file.is_file()]
         except FileNotFoundError:
             names = []
         self._dead = {name: None for name in names if name in self._dead}
+        self._unreadable = {name: None for name in names if name in self._unreadable}
         for name in names:
             if name not in self._entries and name not in self._dead:
-                with suppress(FileNotFoundError):
-                    self._entries[name] = _Entry(_open(self._path / name, os.O_RDONLY))
+                self._add_entry(name)
+        freed = []
         for name, entry in list(self._entries.items()):
             is_alive = entry.is_locked()
             entry.read()  # afterwards, so that an ended member's last node id is among them
@@ -163,10 +164,18 @@ class Registration:
                 continue
             _close(self._entries.pop(name).descriptor)
             self._dead[name] = None
-            # a network file system also frees the lock of a machine that is only cut off
-            if entry.fields.get("machine") == _machine():
-                for node_id in entry.node_ids:
-                    self.ended[node_id] = None
+            freed.append(entry)
+        return freed
+
+    def _add_entry(self, name: str) -> None:
+        try:
+            self._entries[name] = _Entry(_open(self._path / name, os.O_RDONLY))
+        except FileNotFoundError:
+            pass
+        except PermissionError:  # it may be alive, so it is not deleted
+            if name not in self._unreadable:
+                self._unreadable[name] = None
+                log.warning("a file of another user is ignored", path=str(self._path / name))
 
     def _delete_dead(self, age: float) -> None:
         for name in self._dead:
@@ -175,6 +184,128 @@ class Registration:
                 is_ours = name[:20].isdigit() and name[20:21] == "-"
                 if is_ours and (not age or (self._path / name).stat().st_mtime < wall_clock_ns() / 1e9 - age):
                     (self._path / name).unlink()
+
+
+class Registration(_Files):
+    """One member's file in a directory, and what it has learned from the others. A seed provider.
+
+    It reads and writes on the library's thread, as the state file does: the directory is on a local disk.
+    """
+
+    def __init__(self, path: Path, cluster_name: str | None, *, only_sends: bool = False) -> None:
+        super().__init__(path, cluster_name, SUFFIX)
+        self.ended = BoundedDict[NodeId, None](ENDED_LIMIT)
+        """The node ids of members that have ended for good, as of the last look-up."""
+        self._only_sends = only_sends
+        self._is_seed = False
+        self._node_ids: tuple[NodeId, ...] = ()
+        self._heartbeat: asyncio.TimerHandle | None = None
+
+    def register(self, me: Endpoint) -> None:
+        """Create this member's file. Raises :class:`BindError`."""
+        self._prepare(endpoint=str(me), network=_network(), beats=True)
+        try:
+            self._note_ends()
+            self._require_one_network(me)
+            if not self._entries:  # nobody is left to learn of these ends
+                self._delete_dead(0.0)
+            self._create()
+        except BindError:
+            raise
+        except OSError as error:
+            raise self._explain(error) from error
+
+    def update(self, node_ids: tuple[NodeId, ...], *, is_seed: bool) -> None:
+        """Record the node ids that end with this process, before any other member hears of them."""
+        is_seed &= not self._only_sends
+        if (node_ids, is_seed) != (self._node_ids, self._is_seed) and self._locks:
+            self._node_ids, self._is_seed = node_ids, is_seed
+            line = _line(node_ids=[str(node_id) for node_id in node_ids], seed=is_seed)
+            self._lines += line
+            for descriptor in self._locks:
+                os.write(descriptor, line)
+
+    async def __call__(self) -> list[Endpoint]:
+        """Return the living voters, the oldest first, and the suspended ones last."""
+        if self._locks and not (self._path / self._name).exists():
+            self._create()  # somebody has emptied the directory
+        if self._is_seed and self._heartbeat is None:
+            self._beat()
+        self._note_ends()
+        self._delete_dead(KEPT_DEAD)
+        entries = sorted(self._ours(), key=_Entry.is_stale)
+        return list(dict.fromkeys(seed for entry in entries if (seed := entry.seed()) is not None))
+
+    def close(self) -> None:
+        if self._heartbeat is not None:
+            self._heartbeat.cancel()
+        super().close()
+
+    def _beat(self) -> None:
+        now = wall_clock_ns()
+        for descriptor in self._locks:
+            with suppress(OSError):
+                os.utime(descriptor, ns=(now, now))
+        self._heartbeat = asyncio.get_running_loop().call_later(HEARTBEAT, self._beat)
+
+    def _note_ends(self) -> None:
+        for entry in self._scan():
+            # a network file system also frees the lock of a machine that is only cut off
+            if entry.fields.get("machine") == _machine():
+                for node_id in entry.node_ids:
+                    self.ended[node_id] = None
+
+    def _require_one_network(self, me: Endpoint) -> None:
+        """Refuse to wait for seeds that no attempt can reach: each network namespace has its own loopback."""
+        for entry in self._ours():
+            theirs, seed = entry.fields.get("network"), entry.seed()
+            is_apart = (
+                theirs and _network() not in (None, theirs) and entry.fields.get("machine") == _machine()
+            )
+            if seed is not None and is_apart and (_is_loopback(seed) or _is_loopback(me)):
+                raise BindError(
+                    f"the member {seed} of the directory {self._path} is in another network namespace, and "
+                    f"this one at {me} cannot talk to it over loopback; let the containers share a network "
+                    'namespace, or listen on "0.0.0.0:0" with advertise="auto" in all of them'
+                )
+
+
+class Claim(_Files):
+    """What a process states for as long as it runs, beside the files of the members."""
+
+    def __init__(self, path: Path, cluster_name: str) -> None:
+        super().__init__(path, cluster_name, ".claim")
+
+    def make(self, **fields: object) -> list[dict[str, Any]]:
+        """Return the fields of all claims of this cluster, this one included. Raises :class:`BindError`.
+
+        It writes before it reads, so of two processes at least one sees the other.
+        """
+        self._prepare(**fields)
+        try:
+            self._create()
+            self._scan()
+            self._delete_dead(0.0)
+            return [entry.fields for entry in self._ours()]
+        except OSError as error:
+            raise self._explain(error) from error
+        finally:
+            self._close_entries()
+
+
+def _is_loopback(endpoint: Endpoint) -> bool:
+    try:
+        return ip_address(endpoint.host).is_loopback
+    except ValueError:
+        return endpoint.host == "localhost"
+
+
+def _network() -> int | None:
+    """Return the identity of this process's network namespace, where the system has those."""
+    try:
+        return Path("/proc/self/ns/net").stat().st_ino
+    except OSError:
+        return None
 
 
 def _line(**fields: object) -> bytes:

@@ -48,12 +48,18 @@ class Directory:
     """A provider in which each member registers itself; see :func:`rapid.discovery.directory`."""
 
     path: Path
+    is_relative: bool = False
+    """Whether the path was given relative to the working directory."""
+    only_sends: bool = False
+    """Whether the member must never be a seed, even if the cluster gives it a vote."""
 
     def open(self, cluster_name: str | None) -> Registration:
         """Return the provider for one member of this cluster, or with None for a reader of all."""
         from rapid.runtime.directory import Registration
 
-        return Registration(self.path, cluster_name)
+        if self.is_relative and cluster_name is not None:
+            log.warning("the directory depends on the working directory", path=str(self.path))
+        return Registration(self.path, cluster_name, only_sends=self.only_sends)
 
     async def __call__(self) -> Iterable[str | Endpoint]:
         reader = self.open(None)

@@ -49,11 +49,12 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 @pytest.fixture
-def agent(monkeypatch: pytest.MonkeyPatch) -> Iterator[blocking.Cluster]:
+def agent(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> Iterator[blocking.Cluster]:
     """The seed of the workers."""
     # the programs have the default settings, and leases must be equal
     settings = rapid.Settings.local(lease=rapid.Settings().lease)
-    with blocking.Cluster("127.0.0.1:0", settings=settings) as cluster:
+    name = getattr(request, "param", "")
+    with blocking.Cluster("127.0.0.1:0", settings=settings, cluster_name=name) as cluster:
         monkeypatch.setenv("SEEDS", str(cluster.endpoint))
         yield cluster
 
@@ -77,6 +78,7 @@ def test_the_fastapi_consumers_run_all_shards_beside_an_agent(agent: blocking.Cl
     assert set(found["running"]) == set(found["owners"])
 
 
+@pytest.mark.parametrize("agent", ["shop"], indirect=True)
 def test_a_worker_of_gunicorn_joins_and_leaves(agent: blocking.Cluster) -> None:
     hooks, shop = import_module("hooks"), import_module("shop")
     hooks.post_worker_init(SimpleNamespace())
@@ -86,6 +88,7 @@ def test_a_worker_of_gunicorn_joins_and_leaves(agent: blocking.Cluster) -> None:
     agent.wait_for(predicate=lambda view: view.size == 1, timeout=10.0)
 
 
+@pytest.mark.parametrize("agent", ["shop"], indirect=True)
 def test_a_process_of_celery_joins_and_leaves(agent: blocking.Cluster) -> None:
     tasks = import_module("tasks")
     tasks.join(sender=None)

@@ -12,7 +12,9 @@ import rapid
 from rapid import discovery
 from rapid.log import flush
 from rapid.overlay.member import Endpoint, NodeId
+from rapid.runtime import directory
 from rapid.runtime.directory import Registration
+from rapid.testing import virtual
 from tests.support.waiting import until
 
 ID = NodeId(bytes(range(16)))
@@ -123,3 +125,68 @@ async def test_only_a_voter_that_could_not_come_back_is_warned(start, caplog):
         async with rapid.Cluster("127.0.0.1:0", seeds=[seed.endpoint], votes=votes, settings=seed.settings):
             flush()
             assert ("a voter has a random port" in caplog.text) == votes
+
+
+async def test_a_tilde_is_the_home_and_a_relative_path_is_reported(tmp_path, monkeypatch, caplog):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    for path in ("~/members", "members"):
+        async with rapid.Cluster("127.0.0.1:0", seeds=discovery.directory(path)):
+            flush()
+            assert (f"working directory path={tmp_path}/members" in caplog.text) == (path == "members")
+    assert [one.name for one in tmp_path.iterdir()] == ["members"]
+    with pytest.raises(rapid.SettingsError, match="no known home"):
+        discovery.directory("~nobody-of-this-name/members")
+
+
+async def test_the_files_of_other_users_block_nobody(tmp_path, monkeypatch, caplog):
+    umask = os.umask(0o077)
+    try:
+        other = registered(tmp_path)
+    finally:
+        os.umask(umask)
+    (file,) = tmp_path.iterdir()
+    assert file.stat().st_mode & 0o777 == 0o644
+
+    def refuse(path, flags, open_file=directory._open):  # root could read a file of any mode
+        if path == file:
+            raise PermissionError
+        return open_file(path, flags)
+
+    monkeypatch.setattr(directory, "_open", refuse)
+    async with rapid.Cluster("127.0.0.1:0", seeds=discovery.directory(tmp_path)):
+        flush()
+    assert caplog.text.count(f"another user is ignored path={file}") == 1
+    other.close()
+
+
+async def test_a_seed_in_another_network_namespace_is_named_at_once(start, monkeypatch):
+    monkeypatch.setattr(directory, "_network", lambda: 1)
+    await start(cluster_name="shop")
+    monkeypatch.setattr(directory, "_network", lambda: 2)
+    with pytest.raises(rapid.BindError, match="another network namespace"):
+        await start(cluster_name="shop")
+    await start(cluster_name="blog")
+
+
+@virtual
+async def test_a_suspended_seed_does_not_keep_the_others_from_founding(network, tmp_path):
+    def create():
+        return rapid.Cluster(network.address(), seeds=discovery.directory(tmp_path), cluster_name="shop")
+
+    workers = [create() for _ in range(3)]
+    for cluster in (*workers, script := create()):
+        await cluster.start()
+        await asyncio.sleep(5)
+    assert await discovery.directory(tmp_path)() == [one.endpoint for one in (*workers, script)]
+    network.suspend(script)
+    await network.until(lambda: agree(*workers))
+    for worker in workers:
+        await worker.leave()
+    workers = [create() for _ in range(3)]
+    await asyncio.gather(*(worker.start() for worker in workers))
+    await network.until(lambda: agree(*workers))
+    network.resume(script)
+    await network.until(lambda: agree(*workers, script))
+    for cluster in (*workers, script):
+        await cluster.close()
