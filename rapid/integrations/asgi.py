@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import re
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from math import inf
 from typing import Any, TypedDict, Unpack
 from urllib.parse import quote, unquote
@@ -13,11 +14,22 @@ from urllib.parse import quote, unquote
 import rapid
 from rapid.arguments import require_bool, require_callable, require_whole
 from rapid.durations import Duration, require_seconds
-from rapid.errors import HandlerError, NotExecuted, OutcomeUnknown, ServiceAbsent, SettingsError, StateError
+from rapid.errors import (
+    HandlerError,
+    NotExecuted,
+    OutcomeUnknown,
+    ServiceAbsent,
+    SettingsError,
+    StateError,
+    WireError,
+)
+from rapid.integrations.asgi_identity import claim, find_marks
 from rapid.integrations.asgi_keys import path_key, route_path
+from rapid.integrations.asgi_lifespan import OwnLifespan, lacks_lifespan
 from rapid.integrations.asgi_messages import (
     EVENT_STREAM,
     NOT_EXECUTED,
+    STREAM,
     UNKNOWN,
     Application,
     Message,
@@ -32,9 +44,18 @@ from rapid.integrations.asgi_messages import (
     report,
     respond,
 )
-from rapid.integrations.asgi_owner import CLUSTER, FORWARDED_LIMIT, FULL, WATCH_DELAY, Owner, Waiting
-from rapid.integrations.asgi_streams import DONE, MOVED, Client, relay
-from rapid.integrations.asgi_tunnels import Tunnels
+from rapid.integrations.asgi_owner import (
+    CLUSTER,
+    FORWARDED_LIMIT,
+    FULL,
+    ORDINARY,
+    WATCH_DELAY,
+    Owner,
+    Waiting,
+    has_moved,
+)
+from rapid.integrations.asgi_streams import DONE, FAILED, MOVED, Client, download, relay
+from rapid.integrations.asgi_tunnels import Tunnel, Tunnels
 from rapid.log import log
 from rapid.overlay.member import LEVEL_0_3
 from rapid.runtime.environment import environment
@@ -82,7 +103,9 @@ class ShardMiddleware:
 
     A request with a key runs under the owner's lease, and finds ``shard`` and ``fencing_token`` in
     ``request.state``. Every request finds the block of :func:`rapid.shards` there as ``shards``. Responses
-    are buffered until the application returns, which includes background tasks.
+    are buffered until the application returns, which includes background tasks. A response without a
+    ``Content-Length`` becomes a stream instead, if it has events that the request accepts, or once it
+    outgrows ``body_limit``.
 
     A request that was not executed gets 503 and is safe to repeat. One whose outcome is unknown gets 504. The
     header ``Rapid-Outcome`` marks both.
@@ -102,14 +125,17 @@ class ShardMiddleware:
         shards: The number of shards, or their names. It must be equal on all replicas.
         name: The name of the block.
         run: Runs for each shard while this member owns it, as in :func:`rapid.shards`.
-        stream: A function of the ASGI scope that tells whether an HTTP request is a stream. By default these
-            are the requests that accept ``text/event-stream``.
+        stream: A function of the ASGI scope that tells whether an HTTP request is a stream from its start,
+            whatever its response is.
         redirect: Whether a WebSocket or a stream is redirected with 307 where its owner has a server address
             of its own, as the ``url`` in its metadata. A browser's WebSocket is forwarded in any case.
         timeout: Seconds that a request may take, including the wait for a shard that is moving. A WebSocket
             or a stream waits so long for its owner.
         body_limit: The most bytes in the body of a request with a key (413 beyond it), and in a response
             that is no stream.
+        application: The name of the application. Where members share a directory, one with another name is
+            refused at its start. By default one is refused that shares no route with a key, of the same
+            package, with those that run. So give a name when a deployment renames all of them.
         options: Further arguments of :func:`rapid.shards`, such as ``save``, ``restore`` and ``drain``.
 
     Raises:
@@ -128,18 +154,27 @@ class ShardMiddleware:
         redirect: bool = True,
         timeout: Duration = 30.0,
         body_limit: int = 16 * 1024 * 1024,
+        application: str | None = None,
         **options: Unpack[_ShardOptions],
     ) -> None:
         self._app = app
         self._key = path_key(key, self._find_routes) if isinstance(key, str) else key
         require_callable("key", self._key, "a path such as '/tenants/{tenant}', or a function of the scope")
-        self._is_stream = _accepts_events if stream is None else stream
-        require_callable("stream", self._is_stream, "a function of the scope")
+        self._is_stream = stream
+        if stream is not None:
+            require_callable("stream", stream, "a function of the scope")
+        for field, function in (("key", key), ("stream", stream)):
+            if inspect.iscoroutinefunction(function):
+                raise SettingsError(field, f"{function!r} is async; give a plain function of the scope")
         require_bool("redirect", redirect)
         timeout = require_seconds("timeout", timeout)
         if not timeout > 0:
             raise SettingsError("timeout", f"{timeout} s; take more than 0")
         require_whole("body_limit", body_limit, 0, _BODY_LIMIT)
+        if application is not None and not (isinstance(application, str) and application):
+            raise SettingsError("application", f"{application!r} is not a name; give some text")
+        self._application = application
+        self._key_prefix = key.partition("{")[0] if isinstance(key, str) else ""
         self._shards = shards
         self._run = run
         self._redirect = redirect
@@ -149,9 +184,14 @@ class ShardMiddleware:
         self._lifespan: Scope = {}
         self._block: Any = None
         self._has_warned = False
+        self._own_lifespan: OwnLifespan | None = None
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
+        if scope["type"] != "lifespan" and lacks_lifespan(scope):
+            if self._own_lifespan is None or self._own_lifespan.failure is not None:
+                self._own_lifespan = OwnLifespan(self._serve_lifespan, scope)
+            scope = await self._own_lifespan.complete(scope)
         if scope["type"] == "lifespan":
             await self._serve_lifespan(scope, receive, send)
         elif (key := self._key(scope)) is None:
@@ -163,10 +203,19 @@ class ShardMiddleware:
             )
         elif announced_size(scope) > self._body_limit:
             await respond(scope, send, 413, f"The body is larger than {self._body_limit} bytes.")
-        elif scope["type"] == "websocket" or self._is_stream(scope):
+        elif scope["type"] == "websocket" or self._accepts_events(scope) or self._marks_stream(scope):
             await self._connect(self._block.shard_of(key), scope, receive, send)
         else:
-            await self._forward(self._block.shard_of(key), scope, receive, send)
+            await self._forward(self._block.shard_of(key), scope, receive, send, self._timeout)
+
+    def _marks_stream(self, scope: Scope) -> bool:
+        return self._is_stream is not None and self._is_stream(scope)
+
+    def _accepts_events(self, scope: Scope) -> bool:
+        """Return whether a request may be answered with events. It is an ordinary request until then."""
+        return (
+            self._is_stream is None and scope["type"] == "http" and EVENT_STREAM in header(scope, b"accept")
+        )
 
     async def _serve_lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Run the block between the end of the application's start-up and the beginning of its shutdown."""
@@ -201,6 +250,12 @@ class ShardMiddleware:
                 "ShardMiddleware found no cluster: create the application with "
                 "lifespan=rapid.integrations.fastapi.lifespan(...), or yield that lifespan's state from yours"
             )
+        # with a ring, the owners may be another application on purpose, as behind a gateway
+        if self._application or "ring" not in self._options:
+            marks = self._application or find_marks(
+                self._app, self._find_routes(), lambda path: path.startswith(self._key_prefix)
+            )
+            await claim(stack, cluster, self._options["name"], marks)
         self._cluster, name = cluster, fingerprint(self._options["name"])
         self._tunnels = Tunnels(cluster.lease_client, f"asgi:tunnels:{name}")
         stack.push_async_callback(self._tunnels.close)
@@ -219,7 +274,7 @@ class ShardMiddleware:
             app = getattr(app, "app", None)
         return getattr(app or self._lifespan.get("app"), "routes", ())
 
-    async def _forward(self, shard: Any, scope: Scope, receive: Receive, send: Send) -> None:
+    async def _forward(self, shard: Any, scope: Scope, receive: Receive, send: Send, seconds: float) -> None:
         """Serve an ordinary request by one call to the owner."""
         if (body := await read_body(receive, self._body_limit)) is None:
             return
@@ -228,25 +283,31 @@ class ShardMiddleware:
             return
         # the owner watches this tunnel if its application asks whether the client is still there
         tunnel = self._tunnels.open(environment().random.getrandbits(64))
-        waiting = self._owner.waiting[tunnel.id] = Waiting()
+        client = Client(scope, receive, send, self._body_limit)
+        waiting = self._owner.waiting[tunnel.id] = Waiting(client.send)
         tunnel.on_end = waiting.gone.set
         watching: list[asyncio.Task[None]] = []
 
         async def watch() -> None:
-            if (await receive())["type"] == "http.disconnect":
+            if (await client.receive())["type"] == "http.disconnect":
                 tunnel.close()
 
         loop = asyncio.get_running_loop()
         timer = loop.call_later(WATCH_DELAY, lambda: watching.append(loop.create_task(watch())))
-        request = encode_request(scope, body, tunnel=tunnel.id, sender=str(self._cluster.endpoint))
+        me, events = str(self._cluster.endpoint), self._accepts_events(scope)
+        request = encode_request(scope, body, tunnel=tunnel.id, sender=me, streams=True, events=events)
         try:
             try:
-                response = await self._block.call(shard, request, timeout=self._timeout)
+                response = await self._block.call(shard, request, timeout=seconds)
+                if response.startswith(STREAM):
+                    await self._pass_stream(client, tunnel, waiting, response.removeprefix(STREAM))
+                    return
             finally:
                 timer.cancel()
                 for task in watching:
                     task.cancel()
                 tunnel.close()
+                waiting.is_answered.set()
                 del self._owner.waiting[tunnel.id]
         except NotExecuted:
             # the reasons name addresses of members, which clients must not learn
@@ -260,23 +321,56 @@ class ShardMiddleware:
             if waiting.error is not None:
                 scope.update(waiting.scope)
                 raise waiting.error
+            await self._replay(response, scope, send)
+
+    async def _replay(self, response: bytes, scope: Scope, send: Send) -> None:
+        try:
             await replay_response(response, send)
+        except WireError:
+            self._cluster._count("malformed:call")
+            await respond(scope, send, 504, "The request may have been executed.", UNKNOWN)
+
+    async def _pass_stream(self, client: Client, tunnel: Tunnel, waiting: Waiting, at: bytes) -> None:
+        """Pass on a response that has become a stream on the member at this address."""
+        if (task := waiting.stream) is not None:
+            waiting.is_answered.set()
+            try:
+                await asyncio.wait([task])
+            finally:
+                task.cancel()
+            await client.finish(MOVED if has_moved(task) else DONE)
+            return
+        if owner := next(
+            (one for one in self._cluster.view.members if str(one.endpoint).encode() == at), None
+        ):
+            self._tunnels.connect(tunnel, owner)
+        else:
+            tunnel.close()
+        await download(client, tunnel, lambda: client.is_gone)
 
     async def _connect(self, shard: Any, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve a WebSocket or a stream here, forward it or redirect it, once its shard has an owner."""
         client, loop = Client(scope, receive, send, self._body_limit), asyncio.get_running_loop()
         deadline, pause = loop.time() + self._timeout, _FIRST_PAUSE
+        is_ordinary = self._accepts_events(scope)
         while (left := deadline - loop.time()) > 0:
             owner = self._block.owner(shard)
-            if self._owner.serves(shard):
+            is_elsewhere = owner is not None and owner.node_id != self._cluster.node_id
+            if is_ordinary and not is_elsewhere and (owner is not None or self._owner.serves(shard)):
+                await self._forward(shard, scope, receive, send, left)
+                return
+            if not is_ordinary and self._owner.serves(shard):
                 await self._serve_here(shard, client)
                 return
-            if owner is not None and owner.node_id != self._cluster.node_id:
+            if is_elsewhere:
                 if (location := self._location(owner, scope)) is not None:
                     await respond(scope, send, 307, "", [(b"location", location)])
                     return
                 try:
-                    if await self._serve_there(shard, client, owner, left):
+                    answer = await self._serve_there(shard, client, owner, left)
+                    if answer == ORDINARY:
+                        await self._forward(shard, scope, receive, send, max(deadline - loop.time(), pause))
+                    if answer != FULL:
                         return
                     self._warn(
                         owner, f"it serves {FORWARDED_LIMIT} connections of others, which is the limit"
@@ -292,33 +386,39 @@ class ShardMiddleware:
 
     async def _serve_here(self, shard: Any, client: Client) -> None:
         try:
-            has_moved = await self._owner.connect(shard, client.scope, client.receive, client.send)
+            was_cancelled = await self._owner.connect(shard, client.scope, client.receive, client.send)
         except Exception:
+            if client.scope["type"] == "websocket":  # each server would end it in a way of its own
+                with suppress(OSError, RuntimeError):  # the client may be gone
+                    await client.finish(FAILED)
             if not client.is_too_large:  # otherwise it has failed at the disconnect that it was given
                 raise
-            has_moved = False
-        await client.finish(MOVED if has_moved else DONE)
+            was_cancelled = False
+        await client.finish(MOVED if was_cancelled else DONE)
 
-    async def _serve_there(self, shard: Any, client: Client, owner: rapid.Member, seconds: float) -> bool:
-        """Relay a connection to the owner, or return False when that has too many.
+    async def _serve_there(self, shard: Any, client: Client, owner: rapid.Member, seconds: float) -> bytes:
+        """Relay a connection to the owner, or return its answer ``FULL`` or ``ORDINARY``.
+
+        An owner of 0.3.0 never answers ``ORDINARY``: there, only this path can carry events.
 
         Raises :class:`NotExecuted` when another attempt may succeed.
         """
         tunnel = self._tunnels.open(environment().random.getrandbits(64), owner)
-        request = encode_request(client.scope, b"", tunnel=tunnel.id, shard=repr(shard))
+        events = self._accepts_events(client.scope)
+        request = encode_request(client.scope, b"", tunnel=tunnel.id, shard=repr(shard), events=events)
         calls = self._cluster.lease_client.member.calls
         opening = asyncio.ensure_future(calls.request(owner.endpoint, self._service, request, seconds))
         tunnel.on_end = opening.cancel  # the owner was removed, or has answered through the tunnel
         try:
             await asyncio.wait([opening])
-            if not opening.cancelled() and opening.result() == FULL:
-                return False
+            if not opening.cancelled() and opening.result() in (FULL, ORDINARY):
+                return opening.result()
             await relay(client, tunnel)
         except OutcomeUnknown:
             await client.finish(MOVED)
         finally:
             tunnel.close()
-        return True
+        return b""
 
     def _location(self, owner: rapid.Member, scope: Scope) -> bytes | None:
         """Return the URL of a request at the owner's own server, or None where a redirect would not help."""
@@ -346,7 +446,3 @@ class ShardMiddleware:
             log.warning(
                 "a WebSocket or a stream cannot be forwarded", peer=str(owner.endpoint), reason=reason
             )
-
-
-def _accepts_events(scope: Scope) -> bool:
-    return EVENT_STREAM in header(scope, b"accept")

@@ -5,13 +5,12 @@ A payload is one line of JSON, followed by the body. Bytes in the JSON are decod
 
 from __future__ import annotations
 
-import asyncio
 import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any
 
-from rapid.errors import StateError
+from rapid.errors import WireError
 from rapid.log import log
 
 Scope = MutableMapping[str, Any]
@@ -26,8 +25,11 @@ NOT_EXECUTED = ((b"rapid-outcome", b"not-executed"), (b"retry-after", b"1"))
 UNKNOWN = ((b"rapid-outcome", b"unknown"),)
 DENIAL = "websocket.http.response"
 """The one extension of ASGI that is forwarded."""
+STREAM = b"stream "
+"""In place of a response, before the owner's address: the response follows in the request's tunnel."""
 _PLAIN = ("type", "http_version", "method", "scheme", "path", "root_path", "client", "server", "subprotocols")
 _BINARY = ("raw_path", "query_string")
+_FORWARDING = {"tunnel": int, "sender": str, "shard": str}
 
 
 def header(message: Message, name: bytes) -> bytes:
@@ -63,9 +65,20 @@ def encode_request(scope: Scope, body: bytes, **forwarding: object) -> bytes:
 
 
 def decode_request(payload: bytes) -> tuple[Scope, bytes]:
+    """Return the scope and the body of a request, or raise :class:`WireError`."""
     scope, body = _decode(payload)
-    scope |= {name: scope[name].encode("latin-1") for name in _BINARY if name in scope}
-    scope |= {name: tuple(scope[name]) for name in ("client", "server") if scope.get(name)}
+    try:
+        scope |= {name: scope[name].encode("latin-1") for name in _BINARY if name in scope}
+        scope |= {name: tuple(scope[name]) for name in ("client", "server") if scope.get(name)}
+    except (AttributeError, TypeError, ValueError) as error:
+        raise WireError("call") from error
+    forwarding = scope.get("rapid", {})  # 0.2.0 sends none
+    if not (isinstance(scope.get("path"), str) and "headers" in scope and isinstance(forwarding, dict)):
+        raise WireError("call")
+    if any(not isinstance(forwarding[key], kind) for key, kind in _FORWARDING.items() if key in forwarding):
+        raise WireError("call")
+    if forwarding and not 0 <= forwarding.get("tunnel", -1) < 1 << 64:
+        raise WireError("call")
     return {"type": "http", **scope, "asgi": {"version": "3.0", "spec_version": "2.3"}}, body
 
 
@@ -82,72 +95,21 @@ def encode_message(message: Message) -> bytes:
 
 
 def decode_message(payload: bytes) -> Message:
+    """Return the message in a payload, or raise :class:`WireError`."""
     message, body = _decode(payload)
-    if (name := message.pop("content", None)) is not None:
-        message[name] = body.decode(errors="surrogatepass") if name == "text" else body
+    name = message.pop("content", None)
+    if not isinstance(message.get("type"), str) or name not in (None, "body", "bytes", "text"):
+        raise WireError("call")
+    if name is not None:
+        try:
+            message[name] = body.decode(errors="surrogatepass") if name == "text" else body
+        except UnicodeError as error:
+            raise WireError("call") from error
     return message
 
 
-class _Recorder:
-    """The ``receive`` and ``send`` of an ordinary request, whose response is buffered."""
-
-    def __init__(self, body: bytes, limit: int, gone: asyncio.Event, watch: Callable[[], None]) -> None:
-        self.start: Message = {}
-        self.body = bytearray()
-        self.is_complete = False
-        self._unread: list[Message] = [{"type": "http.request", "body": body, "more_body": False}]
-        self._limit = limit
-        self._gone = gone
-        self._watch = watch
-
-    async def receive(self) -> Message:
-        if self._unread:
-            return self._unread.pop()
-        if not self._gone.is_set():  # without a wait otherwise: is_disconnected() cancels any
-            self._watch()
-            await self._gone.wait()
-        return {"type": "http.disconnect"}
-
-    async def send(self, message: Message) -> None:
-        if message["type"] == "http.response.start":
-            self.start.update(message, headers=list(message.get("headers", ())))
-        elif message["type"] == "http.response.body":
-            self.body += message.get("body", b"")
-            if len(self.body) > self._limit:
-                raise StateError(
-                    f"the response exceeds body_limit={self._limit}: raise it, or mark it with stream="
-                )
-            if not message.get("more_body", False):
-                self.is_complete = True
-                self._gone.set()
-            elif header(self.start, b"content-type").startswith(EVENT_STREAM):
-                raise StateError("this response is a stream: mark its request with stream=")
-            elif self._gone.is_set():
-                raise ConnectionResetError("the client has disconnected")
-
-
-async def record_response(
-    app: Application, scope: Scope, body: bytes, limit: int, gone: asyncio.Event, watch: Callable[[], None]
-) -> bytes:
-    """Run an application and return its whole response.
-
-    ``gone`` is set once nobody waits for that. ``watch`` is called whenever the application waits for it.
-    """
-    response = _Recorder(body, limit, gone, watch)
-    try:
-        await app(scope, response.receive, response.send)
-    except Exception as error:
-        if response.is_complete:
-            asyncio.get_running_loop().call_exception_handler(
-                {"message": "Exception in ASGI application after its response", "exception": error}
-            )
-        elif not (gone.is_set() and isinstance(error, ConnectionResetError)):
-            raise
-    if response.is_complete:
-        return _encode({"status": response.start["status"]}, response.start["headers"], bytes(response.body))
-    if gone.is_set():
-        return _encode({"status": 504}, UNKNOWN, b"The request may have been executed.")
-    raise StateError("the application returned without finishing its response")
+def encode_response(status: int, headers: Headers, body: bytes) -> bytes:
+    return _encode({"status": status}, headers, body)
 
 
 def report(error: BaseException) -> None:
@@ -183,7 +145,12 @@ def _encode(head: dict[str, Any], headers: Headers | None, body: bytes) -> bytes
 
 def _decode(payload: bytes) -> tuple[dict[str, Any], bytes]:
     line, _, body = payload.partition(b"\n")
-    head = json.loads(line)
-    if "headers" in head:
-        head["headers"] = [(key.encode("latin-1"), value.encode("latin-1")) for key, value in head["headers"]]
+    try:
+        head = {**json.loads(line)}
+        if "headers" in head:
+            head["headers"] = [
+                (key.encode("latin-1"), text.encode("latin-1")) for key, text in head["headers"]
+            ]
+    except (AttributeError, TypeError, ValueError, RecursionError) as error:
+        raise WireError("call") from error
     return head, body

@@ -10,20 +10,24 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import rapid
-from rapid.errors import LeaseLost, NotExecuted
+from rapid.errors import LeaseLost, NotExecuted, WireError
 from rapid.integrations.asgi_messages import (
+    STREAM,
+    UNKNOWN,
     Application,
+    Message,
     Receive,
     Scope,
     Send,
     decode_request,
-    record_response,
+    encode_response,
     report,
     respond,
 )
+from rapid.integrations.asgi_responses import record_response
 from rapid.integrations.asgi_streams import DONE, FAILED, MOVED, Remote
 from rapid.integrations.asgi_tunnels import Tunnel, Tunnels
-from rapid.work.guard import create_guarded_task
+from rapid.work.guard import create_guarded_task, start_task
 
 CLUSTER = "rapid_cluster"
 """The key of the member in the lifespan's state."""
@@ -33,15 +37,29 @@ FORWARDED_LIMIT = 16384
 """The most WebSockets and streams that a member serves for the others."""
 FULL = b"full"
 """The answer to one more."""
+ORDINARY = b"ordinary"
+"""The answer to a request that only accepts events: send it as a call, and its response will decide."""
 
 
 @dataclass
 class Waiting:
     """An ordinary request of this member's own server, in case that this member turns out to own it."""
 
+    send: Send
     gone: asyncio.Event = field(default_factory=asyncio.Event)
     error: Exception | None = None
     scope: Scope = field(default_factory=dict)
+    stream: asyncio.Task[Any] | None = None
+    """The application's task, once its response has become a stream."""
+    is_answered: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when the call has returned. Until then its timeout may still answer the client."""
+
+    async def send_streamed(self, message: Message) -> None:
+        await self.is_answered.wait()
+        if self.gone.is_set():
+            await asyncio.sleep(0)  # an application that keeps sending must not block the event loop
+        else:
+            await self.send(message)
 
 
 @dataclass
@@ -50,7 +68,58 @@ class _Term:
 
     token: rapid.FencingToken
     context: Context
-    connections: dict[asyncio.Task[None], None] = field(default_factory=dict)
+    connections: dict[asyncio.Task[Any], None] = field(default_factory=dict)
+
+    def add(self, task: asyncio.Task[Any]) -> None:
+        self.connections[task] = None
+        task.add_done_callback(self.connections.pop)
+
+
+class _Caller:
+    """The member that waits for the response to an ordinary request."""
+
+    def __init__(
+        self,
+        cluster: rapid.Cluster,
+        tunnels: Tunnels,
+        forwarding: Scope,
+        local: Waiting | None,
+        timeout: float,
+    ) -> None:
+        self.local = local
+        self.gone = asyncio.Event() if local is None else local.gone
+        self.tunnel: Tunnel | None = None
+        self.is_streaming = False
+        self._cluster = cluster
+        self._tunnels = tunnels
+        self._forwarding = forwarding
+        self._loop = asyncio.get_running_loop()
+        self._timers = [self._loop.call_later(timeout, self.gone.set)]
+
+    def takes_stream(self, has_events: bool) -> bool:
+        """Return whether the caller can pass a stream on. Members of 0.3.0 cannot."""
+        return "sender" in self._forwarding and bool(
+            self._forwarding.get("events" if has_events else "streams")
+        )
+
+    def watch(self) -> None:
+        """Have a disconnect of the client reported here."""
+        if "sender" in self._forwarding and self.local is None and len(self._timers) == 1:
+            self._timers.append(self._loop.call_later(WATCH_DELAY, self.open_tunnel))
+
+    def open_tunnel(self) -> Tunnel | None:
+        if self.tunnel is None and not self.gone.is_set():
+            if (sender := self._cluster.view.member(self._forwarding["sender"])) is None:
+                self.gone.set()
+            else:
+                self.tunnel = self._tunnels.open(self._forwarding["tunnel"], sender)
+                self.tunnel.on_end = self.gone.set
+                self.tunnel.post(b"")
+        return self.tunnel
+
+    def stop_timers(self) -> None:
+        for timer in self._timers:
+            timer.cancel()
 
 
 class Owner:
@@ -100,28 +169,14 @@ class Owner:
         return repr(shard) in self._terms and (owner is None or owner.node_id == self._cluster.node_id)
 
     async def handle(self, shard: Any, payload: bytes, token: rapid.FencingToken) -> bytes:
-        """Run an ordinary request, and return its whole response."""
-        scope, body = decode_request(payload)
+        """Run an ordinary request, and return its whole response, or ``STREAM``."""
+        scope, body = self._decode(payload)
         forwarding = scope.pop("rapid", {})
         self._complete(scope, self._lifespan["state"], shard, token)
         local = self.waiting.get(forwarding.get("tunnel"))
-        gone, loop = asyncio.Event() if local is None else local.gone, asyncio.get_running_loop()
-        timers, opened = [loop.call_later(self._timeout, gone.set)], list[Tunnel]()
-
-        def open_tunnel() -> None:
-            if (sender := self._cluster.view.member(forwarding["sender"])) is None:
-                gone.set()
-                return
-            opened.append(tunnel := self._tunnels.open(forwarding["tunnel"], sender))
-            tunnel.on_end = gone.set
-            tunnel.post(b"")
-
-        def watch() -> None:
-            if forwarding and local is None and len(timers) == 1:
-                timers.append(loop.call_later(WATCH_DELAY, open_tunnel))
-
+        caller = _Caller(self._cluster, self._tunnels, forwarding, local, self._timeout)
         try:
-            return await record_response(self._app, scope, body, self._body_limit, gone, watch)
+            return await self._run_request(shard, scope, body, caller)
         except LeaseLost:
             raise  # the caller learns that the outcome is unknown
         except Exception as error:
@@ -130,18 +185,82 @@ class Owner:
                 local.error, local.scope = error, scope
                 return b""
             answer = self._answer_error(error)
-            return await record_response(answer, scope, b"", self._body_limit, asyncio.Event(), watch)
+            return await record_response(answer, scope, b"", self._body_limit, asyncio.Event(), caller.watch)
         finally:
-            for timer in timers:
-                timer.cancel()
-            for tunnel in opened:
-                tunnel.close()
+            caller.stop_timers()
+            if caller.tunnel is not None and not caller.is_streaming:
+                caller.tunnel.close()
+
+    async def _run_request(self, shard: Any, scope: Scope, body: bytes, caller: _Caller) -> bytes:
+        """Run the application on a task that can outlive the call: a hand-off waits for calls only."""
+        early: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+
+        async def begin(has_events: bool) -> Send | None:
+            if not caller.takes_stream(has_events) or early.done():
+                return None
+            stream = self._begin_stream(shard, scope, caller, task)
+            if isinstance(stream, bytes):
+                early.set_result(stream)
+                return await asyncio.Future()  # until the call cancels the application
+            caller.is_streaming = True
+            early.set_result(STREAM + str(self._cluster.endpoint).encode())
+            return stream
+
+        recording = record_response(
+            self._app, scope, body, self._body_limit, caller.gone, caller.watch, begin
+        )
+        task = start_task(asyncio.get_running_loop(), recording)
+        try:
+            await asyncio.wait([task, early], return_when=asyncio.FIRST_COMPLETED)
+            return early.result() if early.done() else task.result()
+        finally:
+            if not (caller.is_streaming or task.done()):
+                task.cancel()
+                await asyncio.wait([task])
+
+    def _begin_stream(
+        self, shard: Any, scope: Scope, caller: _Caller, task: asyncio.Task[Any]
+    ) -> Send | bytes:
+        """Make a request one of its shard's connections, and return its ``send``; or return a refusal."""
+        _, term = self._terms.get(repr(shard), (None, None))
+        if caller.local is None and self._forwarded >= FORWARDED_LIMIT:
+            self._cluster._count("connections_not_forwarded")
+            return encode_response(503, UNKNOWN, b"The owner serves too many streams.")
+        tunnel = caller.open_tunnel() if caller.local is None else None
+        if term is None or caller.gone.is_set():
+            return encode_response(504, UNKNOWN, b"The request may have been executed.")
+        term.add(task)
+        if caller.local is not None:
+            caller.local.stream = task
+            return caller.local.send_streamed
+        assert tunnel is not None, "otherwise the caller is gone"
+
+        def end(task: asyncio.Task[Any]) -> None:
+            self._forwarded -= 1
+            try:
+                tunnel.close(MOVED if has_moved(task) else DONE)
+            except Exception as error:
+                report(error)
+                tunnel.close(FAILED)
+
+        self._forwarded += 1
+        task.add_done_callback(end)
+        return Remote(scope, tunnel).send
+
+    def _decode(self, payload: bytes) -> tuple[Scope, bytes]:
+        try:
+            return decode_request(payload)
+        except WireError:
+            self._cluster._count("malformed:call")
+            raise NotExecuted("the request is malformed") from None
 
     async def accept(self, at: rapid.Endpoint, request: bytes) -> bytes:
         """Begin to serve a WebSocket or a stream whose client is connected to another member."""
-        scope, _ = decode_request(request)
-        forwarding, sender = scope.pop("rapid"), self._cluster.view.member(at)
-        shard, term = self._terms.get(forwarding["shard"], (None, None))
+        scope, _ = self._decode(request)
+        forwarding, sender = scope.pop("rapid", {}), self._cluster.view.member(at)
+        if forwarding.get("events"):
+            return ORDINARY
+        shard, term = self._terms.get(forwarding.get("shard"), (None, None))
         if sender is None or term is None or not self.serves(shard):
             raise NotExecuted("the shard does not run there")
         if self._forwarded >= FORWARDED_LIMIT:
@@ -164,16 +283,12 @@ class Owner:
             await self._app(scope, receive, send)
 
         task = term.context.copy().run(create_guarded_task, serve())
-        term.connections[task] = None
-        task.add_done_callback(term.connections.pop)
+        term.add(task)
         try:
             await asyncio.wait([task])
         finally:
             task.cancel()
-        if task.cancelled() or isinstance(task.exception(), LeaseLost):
-            return True
-        task.result()
-        return False
+        return has_moved(task)
 
     async def _serve_remote(self, shard: Any, scope: Scope, tunnel: Tunnel) -> None:
         client, how = Remote(scope, tunnel), MOVED
@@ -222,3 +337,11 @@ class Owner:
                     raise
 
         return answer
+
+
+def has_moved(task: asyncio.Task[Any]) -> bool:
+    """Return whether a connection's task has ended with its shard. Raises the application's exception."""
+    if task.cancelled() or isinstance(task.exception(), LeaseLost):
+        return True
+    task.result()
+    return False

@@ -20,7 +20,7 @@ from contextvars import copy_context
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from rapid.errors import CallError, NotExecuted, Overloaded, ServiceAbsent
+from rapid.errors import CallError, NotExecuted, Overloaded, ServiceAbsent, WireError
 from rapid.overlay.member import Endpoint, Member
 
 if TYPE_CHECKING:
@@ -102,6 +102,12 @@ class Tunnel:
     def ping(self) -> None:
         """Send a frame without effect, to learn whether the peer still has the tunnel."""
         self._put(_CREDIT, _ID.pack(0))
+
+    def reject(self) -> None:
+        """Count a message that cannot be read, and end the tunnel."""
+        self._inbox.clear()
+        self._tunnels.count_malformed()
+        self.close()
 
     def close(self, reason: bytes = BROKEN) -> None:
         """End the tunnel, and tell the peer after the messages so far. Idempotent."""
@@ -195,8 +201,11 @@ class Tunnels:
         """Create this end of a tunnel. Without a peer it belongs to the first member that sends on it."""
         tunnel = self.by_id[tunnel_id] = Tunnel(self, tunnel_id)
         if peer is not None:
-            self._connect(tunnel, peer)
+            self.connect(tunnel, peer)
         return tunnel
+
+    def count_malformed(self) -> None:
+        self._client.member.count("malformed:call")
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Run a task until :meth:`close`, outside of any shard's lease."""
@@ -220,7 +229,10 @@ class Tunnels:
             for task in list(self._tasks):
                 task.cancel()
 
-    def _connect(self, tunnel: Tunnel, peer: Member) -> None:
+    def connect(self, tunnel: Tunnel, peer: Member) -> None:
+        """Give a tunnel its peer, unless it has one or has ended. It breaks when that member is gone."""
+        if tunnel.link is not None or tunnel.reason is not None:
+            return
         peer = Member(peer.endpoint, peer.node_id)  # equal through updates of its metadata
         link = tunnel.link = self._links.get(peer) or _Link(peer)
         link.tunnels[tunnel.id] = tunnel
@@ -232,15 +244,17 @@ class Tunnels:
         if self._client.view is None or (sender := self._client.view.member(at)) is None:
             raise NotExecuted(f"{at} is not in its view")
         unknown: dict[int, None] = {}
-        start, link = 0, self._links.get(Member(at, sender.node_id))
-        while start < len(request):
-            tunnel_id, number, kind, length = _FRAME.unpack_from(request, start)
-            start += _FRAME.size + length
-            tunnel = self.by_id.get(tunnel_id)
-            if tunnel is not None and tunnel.link is None:
-                self._connect(tunnel, sender)
+        link = self._links.get(Member(at, sender.node_id))
+        try:
+            frames = _split_frames(request)
+        except WireError:
+            self.count_malformed()
+            raise NotExecuted("the frames are malformed") from None
+        for tunnel_id, number, kind, payload in frames:
+            if (tunnel := self.by_id.get(tunnel_id)) is not None:
+                self.connect(tunnel, sender)
             if tunnel is not None and tunnel.link is not None and tunnel.link.peer.endpoint == at:
-                tunnel.accept(number, kind, request[start - length : start])
+                tunnel.accept(number, kind, payload)
             elif link is None or tunnel_id not in link.ending:
                 unknown[tunnel_id] = None
         return b"".join(map(_ID.pack, unknown))
@@ -282,6 +296,9 @@ class Tunnels:
         request = b"".join(batch)
         timeout = HEARTBEAT + len(request) / SLOWEST_LINK
         unknown = await self._client.member.calls.request(link.peer.endpoint, self._service, request, timeout)
+        if len(unknown) % _ID.size:
+            self.count_malformed()
+            raise NotExecuted("the response is malformed")
         for _ in batch:
             tunnel_id, _, kind, _ = _FRAME.unpack_from(link.frames.popleft())
             if kind == _END:
@@ -291,3 +308,17 @@ class Tunnels:
             tunnel.end(BROKEN)
         if forgotten:  # the others may be, too
             link.ping(len(link.tunnels))
+
+
+def _split_frames(request: bytes) -> list[tuple[int, int, int, bytes]]:
+    """Return the tunnel id, number, kind and payload of each frame, or raise :class:`WireError`."""
+    frames, end = [], 0
+    while end < len(request):
+        if (start := end + _FRAME.size) > len(request):
+            raise WireError("call")
+        tunnel_id, number, kind, length = _FRAME.unpack_from(request, end)
+        end = start + length
+        if end > len(request) or kind > _END or (kind == _CREDIT and length != _ID.size):
+            raise WireError("call")
+        frames.append((tunnel_id, number, kind, request[start:end]))
+    return frames

@@ -222,7 +222,16 @@ def test_a_template_finds_the_key(template: str, path: str, root: str, key: str 
 
 
 @pytest.mark.parametrize(
-    "wrong", [{"key": "/t"}, {"key": "/{a}/{b}"}, {"key": None}, {"timeout": 0}, {"body_limit": 1 << 30}]
+    "wrong",
+    [
+        {"key": asyncio.sleep},
+        {"stream": asyncio.sleep},
+        {"key": "/t"},
+        {"key": "/{a}/{b}"},
+        {"key": None},
+        {"timeout": 0},
+        {"body_limit": 1 << 30},
+    ],
 )
 def test_a_wrong_argument_is_named(wrong: dict[str, Any]) -> None:
     arguments: dict[str, Any] = {"key": "/t/{key}"} | wrong

@@ -1,6 +1,7 @@
 """Behind ShardMiddleware a connection behaves alike on its owner and through any other replica."""
 
 import asyncio
+import struct
 from collections import Counter
 from contextlib import asynccontextmanager
 from enum import Enum
@@ -18,6 +19,7 @@ import rapid
 from rapid.integrations.asgi import ShardMiddleware
 from rapid.integrations.asgi_tunnels import WINDOW
 from rapid.testing import virtual
+from rapid.work.assignment import fingerprint
 
 from .test_asgi import Connection, replicas
 
@@ -69,6 +71,27 @@ def add_routes(replica):  # noqa: C901 - one function for each route
 
         return StreamingResponse(chunks(), background=BackgroundTask(note))
 
+    @app.get("/t/{key}/x/wait")
+    async def wait(seconds: float):
+        events.append("begun")
+        await asyncio.sleep(seconds)
+        events.append("ended")
+
+    @app.get("/t/{key}/x/ticks")
+    async def ticks(count: int, fails: bool = False):
+        async def send():
+            for _ in range(count):
+                yield b"data: 1\n\n"
+                await asyncio.sleep(1)
+            assert not fails
+
+        return StreamingResponse(send(), media_type="text/event-stream")
+
+    @app.websocket("/t/{key}/ws/refused")
+    async def refused(websocket: WebSocket):
+        await websocket.close()
+        events.append((await websocket._receive())["type"])
+
     @app.get("/t/{key}/x/poll")
     async def poll(request: Request):
         events.append("polling")
@@ -112,9 +135,10 @@ async def test_websockets_pass_whole_and_in_order(network):
             assert b.events == [1001]
             assert (await connect(replica, "websocket", f"{path}/ws/denied").next())["status"] == 401
 
-        socket = connect(a, "websocket", f"{path}/ws/echo")
-        socket.inbox.put_nowait({"type": "websocket.receive", "bytes": b""})
-        assert [(await socket.next()).get("code") for _ in range(2)] == [None, 1011]
+            socket = connect(replica, "websocket", f"{path}/ws/echo")
+            socket.inbox.put_nowait({"type": "websocket.receive", "bytes": b""})
+            assert [(await socket.next()).get("code") for _ in range(2)] == [None, 1011]
+            await asyncio.gather(socket.task, return_exceptions=True)
 
         socket, stream = connect(a, "websocket", path), connect(a, "http", f"{path}/events", EVENTS)
         socket.inbox.put_nowait({"type": "websocket.receive", "text": "hä\n"})
@@ -177,7 +201,76 @@ async def test_the_owner_sees_a_disconnect_and_handles_its_own_exceptions(networ
                     refused = await replica.client.put(f"{path}/echo/x", content=content, headers=headers)
                     assert refused.status_code == 413
                 whole = await replica.client.put(f"{path}/echo/x", content=b"\1" * 1000, headers=headers)
-                assert len(whole.json()[2]) == 2000 if headers else whole.status_code == 418
+                assert whole.status_code == 418
+
+
+@virtual
+async def test_a_request_that_accepts_events_is_ordinary_until_it_gets_some(network):
+    async with pair(network, timeout=4) as (a, b, path):
+        for replica in (a, b):
+            began = network.now
+            assert (await replica.client.get(f"{path}/x/wait?seconds=6", headers=EVENTS)).status_code == 504
+            assert network.now - began < 4.5
+            ticks = await replica.client.get(f"{path}/x/ticks?count=200", headers=EVENTS)
+            assert ticks.content == b"data: 1\n\n" * 200  # beyond the timeout and the limit
+
+            broken = connect(replica, "http", f"{path}/x/ticks", EVENTS, query_string=b"count=1&fails=1")
+            await asyncio.gather(broken.task, return_exceptions=True)
+            assert [broken.outbox.get_nowait().get("more_body") for _ in range(2)] == [None, True]
+            assert broken.outbox.empty()
+
+        b.events.clear()
+        requests = asyncio.gather(
+            *(one.client.get(f"{path}/x/wait?seconds=2", headers=EVENTS) for one in (a, b))
+        )
+        await network.until(lambda: b.events == ["begun"] * 2)
+        await b.stop()
+        assert [response.status_code for response in await requests] == [200, 200]
+        assert b.events[2:5] == ["ended", "ended", "save"]
+
+
+@virtual
+async def test_a_stream_ends_when_its_owner_crashes(network):
+    async with pair(network) as (a, b, path):
+        stream = connect(a, "http", f"{path}/events", EVENTS)
+        assert [(await stream.next()).get("body") for _ in range(2)] == [None, b"data: b\n\n"]
+        network.partition(b.cluster)
+        assert await stream.next() == {"type": "http.response.body"}
+        network.heal()
+
+
+@virtual
+async def test_a_server_is_not_asked_for_messages_after_a_refusal(network):
+    async with pair(network) as (a, b, path):
+        for replica in (a, b):
+            b.events.clear()
+            socket = connect(replica, "websocket", f"{path}/ws/refused")
+            await socket.task
+            assert (await socket.next())["type"] == "websocket.close"
+            await network.until(lambda: b.events)
+
+
+@virtual
+async def test_malformed_frames_are_counted(network, caplog):
+    async with pair(network) as (a, b, _):
+        credit, name = struct.pack("<QIBI", 1, 0, 1, 1) + b"x", fingerprint("http")
+        wrong = [
+            ("tunnels", frames) for frames in (b"x", credit, credit[:-1], struct.pack("<QIBI", 1, 0, 9, 0))
+        ]
+        heads = (
+            b"{",
+            b"[]",
+            b"{}",
+            b'{"headers": 1}',
+            b'{"headers": [], "path": "/", "rapid": {"tunnel": []}}',
+        )
+        for service, request in (*wrong, *(("open", head) for head in heads)):
+            with pytest.raises(rapid.NotExecuted, match="malformed"):
+                await a.cluster.lease_client.member.calls.request(
+                    b.cluster.endpoint, f"asgi:{service}:{name}", request
+                )
+        await network.until(lambda: b.cluster.stats["malformed:call"] == 9)
+        assert not [record for record in caplog.records if record.exc_info]
 
 
 @virtual
