@@ -119,6 +119,8 @@ def _cluster_finder(
     if isinstance(directory, str) and "://" in directory:
         raise SettingsError("directory", "it is a URL, and there is no broker; give a path such as /run/chat")
     options = {"listen": "127.0.0.1:0", **options}
+    if "tls" not in options:
+        options["tls"] = rapid.TLS.from_environment(required=False)
     if directory is not None:
         options["seeds"] = discovery.directory(directory)
     rapid.Cluster(**options)
