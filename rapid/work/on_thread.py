@@ -10,7 +10,7 @@ from contextvars import copy_context
 from typing import Any
 
 from rapid.arguments import require_callable
-from rapid.errors import LeaseLost
+from rapid.errors import LeaseLost, SettingsError
 from rapid.runtime.lease import Lease, current
 
 
@@ -53,12 +53,16 @@ class OnThread:
     lease. With ``stops=False`` the function does not get the event.
 
     Raises:
-        SettingsError: ``function`` cannot be called. ``name`` is that of the argument, and ``what`` says
-            what it should be.
+        SettingsError: ``function`` cannot be called, or is async. ``name`` is that of the argument, and
+            ``what`` says what it should be.
     """
 
     def __init__(self, name: str, function: Callable[..., object], what: str, *, stops: bool = True) -> None:
         require_callable(name, function, what)
+        if any(map(inspect.iscoroutinefunction, (function, type(function).__call__))):
+            raise SettingsError(
+                name, f"{function!r} is async, and a thread cannot await it; give a plain one"
+            )
         self._function = function
         self._stops = stops
 
@@ -97,4 +101,7 @@ class OnThread:
             raise end
         if stop.is_set():
             raise LeaseLost("the function has ended because its lease had")
-        return results[0]
+        if inspect.iscoroutine(result := results[0]):  # as of a lambda, which the constructor cannot tell
+            result.close()
+            raise TypeError(f"{self!r} has returned a coroutine, and a thread cannot await it")
+        return result
