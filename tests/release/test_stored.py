@@ -5,7 +5,8 @@ import json
 import re
 import shutil
 import sqlite3
-from contextlib import closing
+import sys
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
@@ -13,17 +14,24 @@ from pathlib import Path
 import pytest
 
 import rapid
+import rapid.discovery
 from rapid import cli
 from rapid.declarative import Placed, Placement, placed_shards
 from rapid.declarative.errors import Superseded
+from rapid.runtime.directory import Registration
 from rapid.runtime.state_file import StateFile
+from rapid.work.schedule_record import Progress
 
 from .surface.running import wait_until
-from .write_stored import PERIOD, POLICY, WORK_ADDRESS, describe_state
+from .write_stored import MACHINE, PERIOD, POLICY, describe_state
 
 RECORDED = Path(__file__).parent / "recorded"
 STORED = {file.parent.name: json.loads(file.read_text()) for file in sorted(RECORDED.glob("*/stored.json"))}
 each_release = pytest.mark.parametrize("release", STORED)
+
+
+def each_release_with(name):
+    return pytest.mark.parametrize("release", [release for release in STORED if name in STORED[release]])
 
 
 def copied(name, folder, release):
@@ -62,7 +70,7 @@ def test_a_state_file_opens_and_can_be_saved_again(release, name, tmp_path):
     for _ in range(2):
         with closing(StateFile(path, "" if name == "state-work.sqlite" else "orders")) as file:
             state = file.load(rapid.Endpoint.parse(expected["member"][0]), expected["k"])
-            assert describe_state(state) == expected
+            assert describe_state(state).items() >= expected.items()
             file.save(state)
     if name == "state.sqlite":
         assert str(state.configuration.digest) == STORED[release]["state view"]["digest"]
@@ -70,8 +78,10 @@ def test_a_state_file_opens_and_can_be_saved_again(release, name, tmp_path):
         assert state.proposal.digest == state.voted[1]
 
 
-async def test_a_voter_resumes_the_schedule_and_the_plan_in_its_state_file(tmp_path):
-    path, stored = copied("state-work.sqlite", tmp_path, "0.2.0"), STORED["0.2.0"]
+@each_release_with("work")
+async def test_a_voter_resumes_the_schedule_and_the_plan_in_its_state_file(release, tmp_path):
+    path, stored = copied("state-work.sqlite", tmp_path, release), STORED[release]
+    address = stored["state-work.sqlite"]["member"][0]
     started, ticks = asyncio.Queue(), asyncio.Queue()
 
     async def work(shard, token):
@@ -82,7 +92,7 @@ async def test_a_voter_resumes_the_schedule_and_the_plan_in_its_state_file(tmp_p
         ticks.put_nowait(tick)
 
     async with (
-        rapid.Cluster(WORK_ADDRESS, settings=rapid.Settings.local(), state=path) as cluster,
+        rapid.Cluster(address, settings=rapid.Settings.local(), state=path) as cluster,
         # without a database, only the stored plan can name the shards
         placed_shards(cluster, work),
         rapid.schedule(cluster, report, every=PERIOD, max_lateness=PERIOD),
@@ -95,6 +105,35 @@ async def test_a_voter_resumes_the_schedule_and_the_plan_in_its_state_file(tmp_p
         missed = (tick - datetime.fromisoformat(stored["work"]["tick"])).total_seconds() / PERIOD - 1
         await asyncio.to_thread(wait_until, lambda: cluster.stats["ticks_missed"] >= missed)
         assert cluster.stats["ticks_missed"] - missed < 60
+
+
+@each_release_with("work")
+def test_each_field_of_a_schedule_record_is_read(release):
+    values = {name: bytes.fromhex(data) for name, _, data in STORED[release]["state-work.sqlite"]["values"]}
+    written = json.loads(values["schedule/report"])
+    assert json.loads(Progress.decode(values["schedule/report"]).encode()).items() >= written.items()
+
+
+@each_release_with("directory")
+@pytest.mark.skipif(sys.platform == "win32", reason="a directory needs flock")
+async def test_the_files_of_a_directory_tell_who_is_a_seed_and_who_has_ended(release, tmp_path, monkeypatch):
+    import fcntl
+
+    monkeypatch.setattr("rapid.runtime.directory._machine", lambda: MACHINE)
+    path = shutil.copytree(RECORDED / release / "directory", tmp_path / "seeds")
+    members = STORED[release]["directory"]
+    with ExitStack() as stack:
+        readers = {name: stack.enter_context(closing(Registration(path, name))) for *_, name in members}
+        with ExitStack() as alive:
+            for file in path.iterdir():
+                fcntl.flock(alive.enter_context(file.open()), fcntl.LOCK_EX)
+            voters = [(endpoint, name) for endpoint, _, votes, name in members if votes]
+            assert list(map(str, await rapid.discovery.directory(path)())) == [each for each, _ in voters]
+            for name, reader in readers.items():
+                assert list(map(str, await reader())) == [each for each, theirs in voters if theirs == name]
+                assert not reader.ended
+        assert await readers["orders"]() == []
+        assert set(map(str, readers["orders"].ended)) == {node_id for _, node_id, *_ in members}
 
 
 @each_release
@@ -123,7 +162,8 @@ async def test_a_leader_continues_placement_tables(release, tmp_path):
 
 
 @pytest.mark.parametrize(
-    "release", [*(pytest.param(old, marks=pytest.mark.verify) for old in ("0.0.1", "0.1.0")), "0.2.0"]
+    "release",
+    [*(pytest.param(old, marks=pytest.mark.verify) for old in ("0.0.1", "0.1.0", "0.2.0")), "0.3.0"],
 )
 def test_benchmark_results_are_reported(release, tmp_path, capsys):
     path = copied("results.sqlite", tmp_path, release)
@@ -141,5 +181,18 @@ FIGURES = {
     "0.0.1": ("0.078", "10.7", "105", "52.4", "0.891", "11.3", "137"),
     "0.1.0": ("0.095", "11.0", "104", "46.3", "0.545", "7.99", "86"),
     "0.2.0": ("0.137", "11.2", "106", "46.2", "0.679", "11.3", "126"),
+    "0.3.0": (
+        "0.087",
+        "11.2",
+        "104",
+        "47.0",
+        "1.22",
+        "12.7",
+        "142",
+        "rapid small",
+        "1.25",
+        "4,321",
+        "1 failed",
+    ),
 }
 """From the report that each release made of its own file."""

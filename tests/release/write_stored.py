@@ -6,7 +6,9 @@
 """
 
 import asyncio
+import hashlib
 import json
+import os
 import shutil
 import sqlite3
 import subprocess
@@ -17,6 +19,7 @@ from pathlib import Path
 from unittest import mock
 
 import rapid
+import rapid.discovery
 
 SCHEMA = """
 CREATE TABLE members (member TEXT PRIMARY KEY, capacity INTEGER);
@@ -34,9 +37,20 @@ CHECK sum(shards.load) <= members.capacity;
 CREATE CONSTRAINT fewest_moves AS
 SELECT * FROM shards WHERE controllable__member = previous(controllable__member) MAXIMIZE count(*);
 """
-WORK_ADDRESS = "127.0.0.1:27402"
-"""A member resumes only at the address in its state file. This port is below the ephemeral ones."""
+WORK_ADDRESS = f"127.0.0.1:{27400 + int(rapid.__version__.split('.')[1])}"
+"""A member resumes only at the address in its state file. Each release has its own port, below the
+ephemeral ones, so that their tests can run at once."""
 PERIOD = 3
+MACHINE = "the recorded machine"
+"""Replaces the kernel's boot id in the files of a directory."""
+SCRIPT = """
+from benchmarks.output import Result, record
+record([
+    Result("calls", "rapid", 2, {"median_ms": 1.25, "count": 4321}, variant="small"),
+    Result("calls", "rapid", 2, {}, variant="large", problem="no answer"),
+])
+"""
+"""Stores runs as the scripts in ``benchmarks/`` do. The figures are examples."""
 
 
 def describe_view(view):
@@ -48,7 +62,8 @@ def describe_state(state):
     """Return every field of a saved state as JSON."""
 
     def member(m):
-        return [str(m.endpoint), str(m.node_id), m.votes, dict(m.metadata)]
+        metadata = {key: _abbreviate(text) for key, text in m.metadata.items()}
+        return [str(m.endpoint), str(m.node_id), m.votes, metadata]
 
     configuration = state.configuration
     values = [[one.name, one.revision, one.data.hex()] for one in getattr(configuration, "values", ())]
@@ -62,7 +77,19 @@ def describe_state(state):
         "promised": list(state.promised),
         "voted": [list(state.voted[0]), str(state.voted[1])],
         "proposal": state.proposal and str(state.proposal.digest),
+        # the files of the releases before 0.3.0 are described without these
+        "digest": str(configuration.digest),
+        "seats": list(map(member, configuration.seats)),
+        "arguments": state.arguments and member(state.arguments),
+        "preferred": state.preferred and member(state.preferred),
+        "recent": state.recent,
     } | ({"values": values} if values else {})
+
+
+def _abbreviate(text):
+    return (
+        text if len(text) < 4096 else f"{len(text)} characters, {hashlib.sha256(text.encode()).hexdigest()}"
+    )
 
 
 async def write_cluster(folder):
@@ -162,14 +189,64 @@ async def write_work(folder):
     return {"state-work.sqlite": describe_state(state), "work": {"tick": tick.isoformat(), "shards": shards}}
 
 
+async def write_seat(folder):
+    """Keep the state file of a voter beside a stopped one, with more offers than its metadata could hold."""
+    from rapid.runtime.state_file import StateFile
+
+    names = [os.urandom(100).hex() for _ in range(150)]  # offers are compressed
+    with tempfile.TemporaryDirectory() as scratch:
+        async with AsyncExitStack() as stack:
+            clusters = []
+            for number in range(3):
+                options = {"cluster_name": "orders", "state": Path(scratch, str(number))}
+                seeds = [each.endpoint for each in clusters[:1]]
+                cluster = rapid.Cluster(
+                    "127.0.0.1:0", seeds=seeds, settings=rapid.Settings.local(), **options
+                )
+                clusters.append(await stack.enter_async_context(cluster))
+            first = clusters[0]
+            await first.update(metadata={"role": "updated"})
+            await clusters[2].close()
+            await first.wait_for(predicate=lambda view: view.size == 2)
+            for name in names:
+                block = rapid.singleton(first, lambda _: asyncio.Event().wait(), name=name, exclusive=True)
+                await stack.enter_async_context(block)
+            await first.wait_for(
+                predicate=lambda view: len(view.offers.get(first.endpoint, ())) == len(names)
+            )
+            shutil.copy(Path(scratch, "0"), folder / "state-seat.sqlite")
+        with closing(StateFile(shutil.copy(folder / "state-seat.sqlite", scratch), "orders")) as file:
+            return {"state-seat.sqlite": describe_state(file.load(first.endpoint, first.settings.k))}
+
+
+async def write_directory(folder):
+    """Keep the files with which two voters, a worker and a member of another cluster have registered."""
+    with (
+        tempfile.TemporaryDirectory() as scratch,
+        mock.patch("rapid.runtime.directory._machine", return_value=MACHINE),
+    ):
+        async with AsyncExitStack() as stack:
+            members = []
+            for name, votes in (("orders", True), ("orders", True), ("orders", False), ("größer", True)):
+                options = {"settings": rapid.Settings.local(), "cluster_name": name, "votes": votes}
+                cluster = rapid.Cluster("127.0.0.1:0", seeds=rapid.discovery.directory(scratch), **options)
+                await stack.enter_async_context(cluster)
+                members.append([str(cluster.endpoint), str(cluster.node_id), votes, name])
+            shutil.copytree(scratch, folder / "directory")
+    return {"directory": members}
+
+
 def write_results(folder):
     """Run the smallest benchmark, and keep its file and the text of its report."""
-    file = folder / "results.sqlite"
+    file, root = folder / "results.sqlite", Path(rapid.__file__).parents[1]
     bench = [sys.executable, "-m", "rapid", "bench"]
     options = "run bootstrap crash --nodes 4 --runs 1 --peers rapid --settle 0.2 --window 1"
-    subprocess.run([*bench, *options.split(), "--db", file], cwd=Path(rapid.__file__).parents[1], check=True)
+    subprocess.run([*bench, *options.split(), "--db", file], cwd=root, check=True)
     with closing(sqlite3.connect(file)) as db, db:
         db.execute("UPDATE sessions SET command = ?", (f"rapid bench {options}",))
+    if (root / "benchmarks" / "output.py").exists():
+        variables = os.environ | {"RAPID_BENCH_DB": str(file)}
+        subprocess.run([sys.executable, "-c", SCRIPT], cwd=root, env=variables, check=True)
     with closing(sqlite3.connect(file)) as db:
         db.execute("VACUUM")
 
@@ -181,5 +258,7 @@ if __name__ == "__main__":
         contents = asyncio.run(write_cluster(target))
         if hasattr(rapid, "schedule"):
             contents |= asyncio.run(write_work(target))
+        if hasattr(rapid, "locks"):
+            contents |= asyncio.run(write_seat(target)) | asyncio.run(write_directory(target))
         (target / "stored.json").write_text(json.dumps(contents, indent=1) + "\n")
     write_results(target)
