@@ -61,7 +61,7 @@ async def call_until(ending, block):
         await asyncio.sleep(PAUSE)
 
 
-async def main(options):
+async def main(options, activities):
     def changed(change):
         if isinstance(change, rapid.ViewChange | rapid.ViewGap):
             view = change.view
@@ -86,9 +86,14 @@ async def main(options):
         rapid.shards(cluster, SHARDS, name="counters", **functions) as block,
         rapid.schedule(cluster, report, every=PERIOD),
     ):
-        await call_until(ending, block)
+        await asyncio.gather(call_until(ending, block), *(each(cluster, ending) for each in activities))
+
+
+def run(*activities, **options):
+    """Run the member. Each activity is called with it and with an event that tells when to return."""
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    asyncio.run(main(json.loads(sys.argv[1]) | options, activities))
 
 
 if __name__ == "__main__":
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    asyncio.run(main(json.loads(sys.argv[1])))
+    run()

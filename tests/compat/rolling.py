@@ -5,11 +5,12 @@ import shutil
 import sys
 import time
 from collections import Counter
+from pathlib import Path
 
 from tests.network import oracle, worker
 from tests.network.workers import Workers
 
-from . import counting_oracle, counting_worker
+from . import counting_oracle, counting_worker, serving_oracle
 from .releases import COMMITS
 from .tool import BUILD, unpack
 
@@ -20,6 +21,8 @@ WITHIN = 90.0
 def run(main, versions, *, brief):
     """Raise SystemExit unless the cluster and its work survive each upgrade to the tree ``main``."""
     for version in filter(UPGRADES.get, versions):
+        if brief and version in REPEATED and REPEATED[version] in versions:
+            continue
         old = unpack(COMMITS[version])
         for durable in (True,) if brief else (False, True):
             folder = BUILD / f"rolling-{version}-{'with' if durable else 'without'}-state"
@@ -50,9 +53,13 @@ class Upgrade:
         self._settle("the old cluster")
 
     def _replace(self, host):
+        # a member with a state file stops without leaving, which the others take for a failure
+        if self._durable:
+            self._workers.record("outage")
         self._end(host)
         self._start(host, "new")
         self._settle(f"the replacement of member {host}")
+        self._workers.record("settled")
 
     def _end(self, host):
         self._workers.terminate(host)
@@ -135,6 +142,8 @@ class StatefulUpgrade(Upgrade):
     """Shards keep their state and answer every call, and a schedule runs each tick once."""
 
     program = counting_worker.__file__
+    oracles = (counting_oracle,)
+    outcome = "{answered} calls without a failure or lost state, {tick} ticks once each"
 
     def run(self, *, brief):
         members = 3 if brief else 5
@@ -145,11 +154,10 @@ class StatefulUpgrade(Upgrade):
         # the logs are read one after the other, so only the entries before this moment are complete
         until = time.monotonic()
         entries = [entry for entry in self._workers.log.entries() if entry["t"] < until]
-        self._require_none(
-            counting_oracle.find_problems(entries) + counting_oracle.find_untried(entries, self._versions)
-        )
-        counts = Counter(entry["kind"] for entry in entries)
-        return f"{counts['answered']} calls without a failure or lost state, {counts['tick']} ticks once each"
+        problems = [problem for each in self.oracles for problem in each.find_problems(entries)]
+        untried = [line for each in self.oracles for line in each.find_untried(entries, self._versions)]
+        self._require_none(problems + untried)
+        return self.outcome.format_map(Counter(entry["kind"] for entry in entries))
 
     def _works_from_now(self):
         began = time.monotonic()
@@ -167,5 +175,30 @@ class StatefulUpgrade(Upgrade):
         return works
 
 
-UPGRADES = {"0.1.0": ExclusiveUpgrade, "0.2.0": StatefulUpgrade}
+class ServingUpgrade(StatefulUpgrade):
+    """Beside that, each lock has one holder, no message is lost, and WebSockets reach their owners."""
+
+    program = str(Path(__file__).with_name("serving_worker.py"))
+    oracles = (counting_oracle, serving_oracle)
+    outcome = (
+        StatefulUpgrade.outcome + ", {acquired} grants of locks without an overlap or a loss, "
+        "{heard} messages in order and without a gap, {echoed} echoes over WebSockets"
+    )
+
+    def _works_from_now(self):
+        began, counts = time.monotonic(), super()._works_from_now()
+
+        def works():
+            entries, processes = (
+                self._workers.log.entries(),
+                [name for name, _ in self._workers.running.values()],
+            )
+            return serving_oracle.is_working(entries, [e for e in entries if e["t"] > began], processes)
+
+        return lambda: counts() and works()
+
+
+UPGRADES = {"0.1.0": ExclusiveUpgrade, "0.2.0": StatefulUpgrade, "0.3.0": ServingUpgrade}
 """The check for each release. 0.0.1 has no exclusive work; see ``first_release.py``."""
+REPEATED = {"0.2.0": "0.3.0"}
+"""The brief form omits an upgrade whose whole program also runs in the upgrade from a later release."""
