@@ -37,6 +37,7 @@ def main() -> None:
     group.add_argument("--main", type=Path, default=ROOT, help="take the library from another tree")
     group.add_argument("--tests", nargs="+", default=(), help="only these paths of a release")
     group.add_argument("--workers", type=int, default=3, help="processes that share the tests")
+    group.add_argument("--list", action="store_true", help="run no test of a release; list those left out")
     options = parser.parse_args()
     if "beside" in options.only:
         print("packages beside the library:", flush=True)
@@ -49,7 +50,12 @@ def main() -> None:
         rolling.run(options.main.absolute(), options.releases, brief=options.brief)
     if "behaviour" in options.only:
         behaviour.run(
-            options.main, options.releases, brief=options.brief, tests=options.tests, workers=options.workers
+            options.main,
+            options.releases,
+            brief=options.brief,
+            tests=options.tests,
+            workers=options.workers,
+            only_list=options.list,
         )
     if {"mixed", "tests"}.intersection(options.only):
         try_dependencies(options)

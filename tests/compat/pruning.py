@@ -11,7 +11,7 @@ import re
 from tests.release.surface.python import DOCUMENTED, MODULES
 
 TOOLS = {
-    "rapid.log": "log",
+    "rapid.log": "LOGGER log",
     "rapid.agent.address": "admin_endpoint",
     "rapid.agent.fleet": "AgentProcess Fleet Overdue",
     "rapid.agent.reports": "Report",
@@ -19,10 +19,16 @@ TOOLS = {
     "rapid.cli.remote": "AgentClient Refused",
 }
 """Private names with which the tests only capture logs, or start ``rapid agent`` and read its output."""
-ALLOWED = {*DOCUMENTED, *(f"{module}:{name}" for module, names in TOOLS.items() for name in names.split())}
+ALLOWED = {
+    "rapid:__version__",
+    *DOCUMENTED,
+    *(f"{module}:{name}" for module, names in TOOLS.items() for name in names.split()),
+}
 DOTTED = re.compile(r"\brapid(?:\.[a-z_]+)+")
 PRIVATE_IN_PROGRAM = re.compile(r"(?<=[\w)])\._(?!tcp|udp)[a-z]\w+(?=\.)|from tests\S* import \*")
 """In the text of a program that a test runs in a process of its own."""
+BACK_DOOR = ".lease_client.member"
+"""Leads to the private parts of a member without an underscore."""
 OF_THE_LANGUAGE = re.compile(r"__\w+__|_replace|_asdict|_fields|_exit|_getframe")
 
 
@@ -62,7 +68,16 @@ class Interface:
         parts = dotted.split(".")
         prefixes = [".".join(parts[:end]) for end in range(2, len(parts) + 1)]
         found = [prefix for prefix in prefixes if prefix in self._modules]
-        return bool(found) and found[-1] not in self._public | self._partly
+        if not found or found[-1] in self._public | self._partly:
+            return False
+        # a metric such as rapid.cluster.size only looks like a path
+        name = dotted.removeprefix(found[-1]).removeprefix(".").partition(".")[0]
+        return not name or name in self._find_globals(found[-1])
+
+    def _find_globals(self, module):
+        body = ast.parse(self._modules[module].read_text()).body
+        imported = {name.name for each in body if isinstance(each, ast.Import) for name in each.names}
+        return {name.partition(".")[0] for name in imported}.union(*map(_defined_by, body))
 
 
 def module_name(tree, file):
@@ -92,7 +107,7 @@ class Module:
 
 
 def prune(tree):
-    """Rewrite the tests in a tree. Return the private name for which each test was removed, by test id."""
+    """Rewrite the tests in a tree. Return the private name for which each function or class was removed."""
     interface = Interface(tree)
     modules = {each.name: each for each in (Module(tree, file) for file in (tree / "tests").rglob("*.py"))}
     pending = [(module, each, _Uses(each)) for module in modules.values() for each in module.body]
@@ -111,9 +126,8 @@ def prune(tree):
     for module in modules.values():
         if module.file.name.startswith("test_"):
             path = module.file.relative_to(tree)
-            removed |= {
-                f"{path}::{name}": why for name, why in module.private.items() if name.startswith("test_")
-            }
+            tests = [name for name in module.private if name.startswith(("test", "Test"))]
+            removed |= {f"{path}::{name}": module.private[name] for name in tests}
         body = [each for each in module.body if each not in module.removed]
         module.file.write_text(ast.unparse(ast.Module(body, [])) + "\n")
     return removed
@@ -162,6 +176,8 @@ def _find_cause(module, uses, interface, modules):
         owner = node.value.id if isinstance(node.value, ast.Name) else None
         if node.attr[0] == "_" and owner not in ("self", "cls") and not OF_THE_LANGUAGE.fullmatch(node.attr):
             return f".{node.attr}"
+        if f".{getattr(node.value, 'attr', '')}.{node.attr}" == BACK_DOOR:
+            return BACK_DOOR
         if (
             owner == "rapid"
             and node.attr != "integrations"

@@ -12,7 +12,7 @@ from .tool import ROOT
 
 LIBRARY = {
     "rapid/__init__.py": '__all__ = ["View"]',
-    "rapid/view.py": "",
+    "rapid/view.py": "import time\ndef hidden(): pass",
     "rapid/blocking.py": "",
     "rapid/runtime/__init__.py": "",
     "rapid/runtime/feed.py": "",
@@ -28,7 +28,11 @@ from . import helpers as aids
 from .helpers import fed, plain
 
 def test_public(tmp_path): plain(), aids.plain(), blocking.Cluster, rapid.Cluster, View.__name__
+def test_metric(): return "rapid.view.version"
 def test_name(): hidden()
+def test_path(): return "rapid.view.hidden"
+def test_imported(): return "rapid.view.time.sleep"
+def test_back_door(): rapid.Cluster().lease_client.member.calls
 def test_module(): runtime.feed
 def test_helper(): fed()
 def test_module_of_helpers(): aids.fed()
@@ -46,13 +50,16 @@ def test_only_the_tests_of_the_public_interface_remain(tmp_path):
     removed = {test.partition("::test_")[2]: cause for test, cause in pruning.prune(tmp_path).items()}
     assert removed == {
         "name": "rapid.view.hidden",
+        "path": "rapid.view.hidden",
+        "imported": "rapid.view.time.sleep",
+        "back_door": ".lease_client.member",
         "module": "rapid.runtime",
         "attribute": "._values",
         "program": "._run",
         "patch": "rapid.runtime.feed",
     } | dict.fromkeys(("helper", "module_of_helpers", "fixture"), "rapid.runtime.feed.Feed")
     rest = (tmp_path / "tests/test_a.py").read_text()
-    assert re.findall(r"def (\w+)", rest) == ["test_public"]
+    assert re.findall(r"def (\w+)", rest) == ["test_public", "test_metric"]
     assert "from rapid import View\n" in rest
 
 
