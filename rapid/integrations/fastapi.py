@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+import inspect
+import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from typing import Annotated, Any, Self
+from typing import Annotated, Any, Self, TypeVar, cast
 
 from rapid import deprecated
 from rapid.cluster import Cluster
@@ -22,6 +25,9 @@ try:
     from starlette.requests import HTTPConnection
 except ModuleNotFoundError as missing:
     raise MissingExtraError(__name__, "fastapi", missing.name) from missing
+
+Value = TypeVar("Value")
+Dependency = TypeVar("Dependency", bound=Callable[..., object])
 
 KEY = "rapid_cluster"
 """The key of the member in ``request.state`` and ``websocket.state``, which :func:`get_cluster` reads."""
@@ -49,8 +55,39 @@ def lifespan(make: Callable[[], Cluster]) -> Callable[[Any], AbstractAsyncContex
     return live
 
 
-def get_cluster(connection: HTTPConnection) -> Cluster:
-    """Return the member of the application. Use it as a dependency: ``Depends(get_cluster)``.
+async def _confirm() -> bool:
+    return True
+
+
+_Injected = Annotated[bool, Depends(_confirm)]
+"""True when FastAPI calls a dependency, and not the application."""
+
+
+def _on_event_loop(dependency: Dependency) -> Dependency:
+    """Make FastAPI await a plain function, which it would otherwise send to a worker thread.
+
+    Applications also call these functions directly, and use them as keys of ``dependency_overrides``, so an
+    async twin would not do. A request for ``/livez`` must not wait for a free thread.
+    """
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(dependency)
+    else:
+        vars(dependency)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    return dependency
+
+
+def _deliver(value: Value, injected: bool) -> Value:
+    """Return a value to the application, or an awaitable of it to FastAPI."""
+    # a FastAPI that does not know the mark calls the function on a thread, and takes the value as it is
+    if injected and (loop := asyncio._get_running_loop()) is not None:
+        (ready := loop.create_future()).set_result(value)
+        return cast("Value", ready)
+    return value
+
+
+@_on_event_loop
+def get_cluster(connection: HTTPConnection, *, _injected: _Injected = False) -> Cluster:
+    """Return the member of the application. As a dependency, ``Depends(get_cluster)``, it needs no thread.
 
     In Starlette, which has no dependencies, call it with the request or websocket. Raises
     :class:`rapid.StateError` when the application does not use the :func:`lifespan` of this module.
@@ -60,15 +97,17 @@ def get_cluster(connection: HTTPConnection) -> Cluster:
         raise StateError(
             "this application has no cluster: make it with lifespan=rapid.integrations.fastapi.lifespan(...)"
         )
-    return cluster
+    return _deliver(cluster, _injected)
 
 
-def get_ring(connection: HTTPConnection) -> HashRing:
+@_on_event_loop
+def get_ring(connection: HTTPConnection, *, _injected: _Injected = False) -> HashRing:
     """Return the hash ring of the newest view. Use it as a dependency: ``Depends(get_ring)``.
 
-    This is ``cluster.view.ring()``. For another ring, such as that of one role, write a similar function.
+    This is ``cluster.view.ring()``. For another ring, such as that of one role, write a similar function
+    with ``async def``.
     """
-    return get_cluster(connection).view.ring()
+    return _deliver(get_cluster(connection).view.ring(), _injected)
 
 
 CurrentCluster = Annotated[Cluster, Depends(get_cluster)]
