@@ -6,8 +6,20 @@ pytest, put ``pytest_plugins = ["rapid.testing.fixtures"]`` in ``conftest.py``: 
 """
 
 from rapid.testing.engine.escapes import LeftSimulation
+from rapid.testing.faults import ActiveFault, Fault
 from rapid.testing.network import Network
+from rapid.testing.programs import Program
 from rapid.testing.seeds import virtual
 from rapid.testing.virtual_network import VirtualNetwork
+from rapid.testing.web_server import WebServer
 
-__all__ = ["LeftSimulation", "Network", "VirtualNetwork", "virtual"]
+__all__ = [
+    "ActiveFault",
+    "Fault",
+    "LeftSimulation",
+    "Network",
+    "Program",
+    "VirtualNetwork",
+    "WebServer",
+    "virtual",
+]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol, Self, TypeVar, runtime_checkable
@@ -13,6 +14,7 @@ from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.settings import Settings
+from rapid.testing.faults import ActiveFault
 from rapid.testing.hosts import Switch
 from rapid.views.status import MemberState
 
@@ -65,6 +67,7 @@ class Network:
         """The default settings of its members."""
         self._switch: Fabric = Switch()
         self._clusters: list[Cluster] = []
+        self._partition: ActiveFault | None = None
         self._closed = False
 
     def __enter__(self) -> Self:
@@ -104,12 +107,7 @@ class Network:
         """
         listen = self.address() if listen is None else listen
         self._host(listen)
-        seeds = [cluster.endpoint for cluster in self.members]
-        cluster = Cluster(listen, **{"seeds": seeds, "settings": self.settings, **options})
-        await cluster.bind()
-        self._clusters.append(cluster)
-        await cluster.start()
-        return cluster
+        return await self._join(listen, {"seeds": [cluster.endpoint for cluster in self.members], **options})
 
     async def start(self, count: int, **options: Any) -> tuple[Cluster, ...]:
         """Start ``count`` members, and return them once each has all of them in its view.
@@ -124,7 +122,7 @@ class Network:
         await self.until(lambda: all(a.view.member(b.endpoint) for a in started for b in started))
         return started
 
-    def partition(self, *sides: Located | Iterable[Located]) -> None:
+    def partition(self, *sides: Located | Iterable[Located]) -> ActiveFault:
         """Let members reach only those on their own side, until :meth:`heal` or the next partition.
 
         Messages across the partition are held back without an error, as TCP does.
@@ -140,11 +138,13 @@ class Network:
             for member in each_of(side):
                 if side_of.setdefault(self._host(member), number) != number:
                     raise SettingsError("sides", f"{member} is on two sides; name it once")
-        self._switch.divide(side_of)
+        self._divide(side_of)
+        self._partition = self._track("partition", side_of, self._end_partition)
+        return self._partition
 
     def heal(self) -> None:
         """End the partition. Members that were evicted meanwhile join again by themselves."""
-        self._switch.divide({})
+        self._divide({})
 
     async def crash(self, *members: Cluster) -> None:
         """Stop members as if their processes were killed: nothing that they send from now on arrives.
@@ -188,6 +188,27 @@ class Network:
             await asyncio.gather(*(cluster.close() for cluster in self._clusters))
         finally:
             self._switch.close()
+
+    async def _join(self, listen: str | Endpoint, options: dict[str, Any]) -> Cluster:
+        cluster = Cluster(listen, **{"settings": self.settings, **options})
+        await cluster.bind()
+        self._clusters.append(cluster)
+        await cluster.start()
+        return cluster
+
+    def _track(self, kind: str, hosts: Iterable[Any], undo: Callable[[], object]) -> ActiveFault:
+        return ActiveFault(kind, tuple(f"{host.address}:{PORT}" for host in hosts), self._read_clock, undo)
+
+    def _read_clock(self) -> float:
+        return time.monotonic()
+
+    def _divide(self, side_of: dict[Any, int]) -> None:
+        if self._partition is not None:
+            self._partition._expire()
+        self._switch.divide(side_of)
+
+    def _end_partition(self) -> None:
+        self._divide({})
 
     def _host(self, member: Located) -> Any:
         endpoint = as_endpoint(member if isinstance(member, str) else getattr(member, "endpoint", member))

@@ -65,3 +65,9 @@ def test_seeds_are_a_count_or_a_range(text, seeds) -> None:
 def test_other_seeds_are_refused(text) -> None:
     with pytest.raises(Exception, match="expected a count, or a range"):
         _parse_seeds(text)
+
+
+def test_seeds_can_be_listed_and_a_count_that_looks_like_a_list_gets_a_warning(tmp_path) -> None:
+    assert "1 failed, 3 passed" in run_pytest(tmp_path, "--rapid-seed", "7,123")
+    printed = run_pytest(tmp_path, "--rapid-seeds", "17,123", "conftest.py")
+    assert "--rapid-seeds 17,123 runs 17123 seeds; for a list of seeds, write --rapid-seed 17,123" in printed

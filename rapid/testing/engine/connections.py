@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from math import inf
+from math import inf, sqrt
 from typing import TYPE_CHECKING, Any
 
 from rapid.testing.streams import BROKEN, EOF, Server, Stream
@@ -20,25 +20,38 @@ WINDOW = 65535
 """Bytes that may be unread in one direction, unless the receiver's options allow more."""
 SEGMENT = 64 * 1024
 """The most bytes that one stream has in the queue of a slow link."""
+PACKET = 1448
+"""The bytes of data in one TCP packet on Ethernet."""
+RETRANSMISSION_TIMEOUT, LONGEST_TIMEOUT = 0.204, 120.0
+"""Linux's bounds, in seconds. The timeout doubles until an acknowledgement arrives."""
+SILENT_AFTER = 1.0
+"""The retransmission timeout from which a connection counts as broken for its keepalive."""
 _OPEN = object()
 
 
 class Pipe:
-    """One direction of a connection. It loses and reorders nothing: a cut link holds its frames back."""
+    """One direction of a connection. It loses and reorders no frame: a cut or lossy link delays them."""
 
-    def __init__(self, source: Host, target: Host, arrived: Callable[[object], None]) -> None:
+    def __init__(
+        self, source: Host, target: Host, arrived: Callable[[Any], None], changed: Callable[[], None]
+    ) -> None:
         self.window = WINDOW
         self.last_arrival = source.wires.scheduler.now
         self.inbox: deque[Any] = deque()
         self.is_shut = False
         """Whether the writer may write no more."""
+        self.is_silent = False
+        """Whether a packet was lost so often that a keepalive may expire. ``changed()`` announces it."""
         self._source, self._target, self._wires = source, target, source.wires
-        self._link = source.wires.link(source, target)
+        self._link, self._back = source.wires.link(source, target), source.wires.link(target, source)
+        self._changed = changed
+        self._is_stalled = False
+        """Whether the oldest packet waits for its retransmission."""
         self._name = f"{source.machine.name}>{target.machine.name}"
         self._arrived = arrived
         self._flying: deque[Any] = deque()
         self._stuck = 0
-        """The items of ``_flying`` that have met a cut link."""
+        """The items of ``_flying`` that have met a cut link, or wait behind a lost packet."""
         self._unread = 0
         self._credits: deque[tuple[float, int]] = deque()
         """When the writer learns that the reader has taken so many bytes."""
@@ -72,13 +85,17 @@ class Pipe:
         link, now = self._link, self._wires.scheduler.now
         self._unread += len(frame)
         self._wires.trace(f"{now} {self._name} {len(frame)}")
-        if link.bandwidth == inf:
+        bandwidth = link.bandwidth
+        if link.loss and len(frame) > PACKET and (round_trip := sum(link.latency + self._back.latency) / 2):
+            # loss keeps the congestion window small: about sqrt(3 / 2p) packets in each round trip
+            bandwidth = min(bandwidth, PACKET * sqrt(1.5 / link.loss) / round_trip)
+        if bandwidth == inf:
             self.send(frame)
             return
         # streams take turns on the link as TCP's do, so a probe does not wait for a whole frame of a call
         for start in range(0, len(frame) or 1, SEGMENT):
             now = self._wires.scheduler.now
-            link.busy_until = max(link.busy_until, now) + min(SEGMENT, len(frame) - start) / link.bandwidth
+            link.busy_until = max(link.busy_until, now) + min(SEGMENT, len(frame) - start) / bandwidth
             if start + SEGMENT >= len(frame):
                 self.send(frame, link.busy_until - now)
             await asyncio.sleep(link.busy_until - now)
@@ -91,7 +108,7 @@ class Pipe:
             return EOF
         item = self.inbox.popleft()
         if type(item) is bytes:
-            back = self._wires.link(self._target, self._source).latency
+            back = self._back.latency
             self._credits.append((self._wires.scheduler.now + (back[0] + back[1]) / 2, len(item)))
             _wake(self._writer)
         return item
@@ -102,7 +119,7 @@ class Pipe:
 
     def reconsider(self) -> None:
         """Go on if the link is back."""
-        if self._stuck and self._is_passable():
+        if self._stuck and not self._is_stalled and self._is_passable():
             stuck, self._stuck = self._stuck, 0
             for _ in range(stuck):
                 self._schedule_arrival(0.0)
@@ -130,14 +147,44 @@ class Pipe:
     def _is_passable(self) -> bool:
         is_routed, source, target = self._wires.is_routed, self._source, self._target
         # a handshake needs both directions
-        return is_routed(source, target) and (self._flying[0] is not _OPEN or is_routed(target, source))
+        is_handshake = bool(self._flying) and self._flying[0] is _OPEN
+        return is_routed(source, target) and (not is_handshake or is_routed(target, source))
 
     def _arrive(self) -> None:
-        if not self._is_passable():
+        if self._is_stalled or not self._is_passable():
             self._stuck += 1
-        elif (item := self._flying.popleft()) is not None:
+        elif self._link.loss or self._back.loss:
+            self._transmit(1, RETRANSMISSION_TIMEOUT)
+        else:
+            self._hand_over()
+
+    def _hand_over(self) -> None:
+        if (item := self._flying.popleft()) is not None:
             self.last_arrival = self._wires.scheduler.now
             self._arrived(item)
+
+    def _transmit(self, count: int, timeout: float) -> None:
+        """Try a packet with the oldest items. Later items follow once it is acknowledged.
+
+        This is the model of :attr:`rapid.simulation.Link.tcp`, which is compared with the kernel.
+        """
+        wires, draw = self._wires, self._wires.random.random
+        self._is_stalled = True
+        if self._is_passable() and draw() >= self._link.loss:
+            for _ in range(count):
+                self._hand_over()
+            count = 0
+            # a response repeats the acknowledgement, so that has two chances
+            self._is_stalled = draw() < self._back.loss**2
+        if self.is_silent != (is_silent := self._is_stalled and timeout > SILENT_AFTER):
+            self.is_silent = is_silent
+            self._changed()
+        if self._is_stalled:
+            retry = partial(self._transmit, count, min(2 * timeout, LONGEST_TIMEOUT))
+            wires.scheduler.call_at(wires.scheduler.now + timeout, retry)
+        elif self._stuck:
+            count, self._stuck = self._stuck, 0
+            self._transmit(count, RETRANSMISSION_TIMEOUT)
 
 
 def _wake(waiter: asyncio.Future[None] | None) -> None:
@@ -157,8 +204,8 @@ class Connection(Stream):
         self._exists = peer is not None
         self._options = dict(options)
         self._wires = host.wires
-        self._requests = Pipe(host, self._peer, self._at_server)
-        self._responses = Pipe(self._peer, host, self._at_client)
+        self._requests = Pipe(host, self._peer, self._at_server, self._watch_outage)
+        self._responses = Pipe(self._peer, host, self._at_client, self._watch_outage)
         self._responses.window = self._options.get("grpc.http2.lookahead_bytes", WINDOW)
         self._server: Server | None = None
         self._outage: object | None = None
@@ -191,9 +238,13 @@ class Connection(Stream):
         """Go on after a fault, or begin to wait for the keepalives that notice one."""
         self._requests.reconsider()
         self._responses.reconsider()
+        self._watch_outage()
+
+    def _watch_outage(self) -> None:
         host, peer, is_routed = self._host, self._peer, self._wires.is_routed
         is_stopped = host.process.is_suspended or peer.process.is_suspended
-        if is_routed(host, peer) and is_routed(peer, host) and not is_stopped:
+        is_silent = self._requests.is_silent or self._responses.is_silent
+        if is_routed(host, peer) and is_routed(peer, host) and not (is_stopped or is_silent):
             self._outage = None
         elif self._outage is None and self._server is not None:
             self._outage = object()

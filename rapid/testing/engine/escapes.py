@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import _thread
 import sys
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import cache
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -16,11 +18,26 @@ if TYPE_CHECKING:
     from rapid.testing.engine.scheduler import Scheduler
 
 _REMEDIES = {
-    "a thread": "call the function directly, and use rapid.Cluster in place of rapid.blocking",
+    "a thread": "replace it with a task",
+    "another thread": "replace that thread with a task",
     "a socket": "replace the client with a fake in memory",
     "a process": "replace it with a coroutine",
     "a signal": "leave the handler out",
 }
+_INLINE = "pass inline_threads=True to call the function on the event loop"
+_THREADS = {
+    "rapid.testing.engine.inline": ("this use of an inline function", "make the function async"),
+    "rapid.blocking": ("rapid.blocking", "use rapid.Cluster and its async blocks"),
+    "rapid.work.on_thread": ("a plain function of a block", "make it async"),
+    "rapid.discovery": ("this seed provider", "give a list of addresses, or an async function"),
+    "rapid.transport.resolver": ("a host name", "use the addresses of network.address()"),
+    "rapid.declarative": ("rapid.declarative", "use rapid.shards in its place"),
+    "starlette.": ("an endpoint, dependency or handler without async", f"write it with async def, {_INLINE}"),
+    "anyio.to_thread": ("anyio.to_thread.run_sync()", _INLINE),
+    "asyncio.threads": ("asyncio.to_thread()", _INLINE),
+    "rapid.testing.engine.loop": ("loop.run_in_executor()", _INLINE),
+}
+"""The cause of a thread and the remedy, by a module among its callers. The first match counts."""
 _AUDITED = {
     "_thread.start_new_thread": ("a thread", "Thread.start()"),
     "_thread.start_joinable_thread": ("a thread", "Thread.start()"),
@@ -47,28 +64,40 @@ def refuse(scheduler: Scheduler, what: str, how: str) -> NoReturn:
 def refusing_escapes(scheduler: Scheduler) -> Iterator[None]:
     """Refuse threads and sockets in the virtual processes of a run."""
     _add_audit_hook()
-    if sys.version_info >= (3, 12):
+    with ExitStack() as patches:
+        if sys.version_info < (3, 12):  # it audits no start of a thread
+            for module, name in (threading, "_start_new_thread"), (_thread, "start_new_thread"):
+                patches.enter_context(replaced(module, name, _audited_start(getattr(module, name))))
         yield
-        return
 
-    # Python 3.11 audits no start of a thread: a new one reports itself, or is still there at the end
-    def report(*_: object) -> None:
-        sys.setprofile(None)
-        scheduler.fail(_create_error("a thread", f"Thread.start() of {threading.current_thread().name}"))
 
-    before, profile = set(threading.enumerate()), threading.getprofile()
-    threading.setprofile(report)
+@contextmanager
+def replaced(owner: object, name: str, value: object) -> Iterator[None]:
+    """Replace an attribute of a module or class for a block."""
+    original = vars(owner)[name]
+    setattr(owner, name, value)
     try:
         yield
     finally:
-        if not before.issuperset(threading.enumerate()):
-            scheduler.fail(_create_error("a thread", "Thread.start()"))
-        threading.setprofile(profile)
+        setattr(owner, name, original)
+
+
+def _audited_start(start: Callable[..., int]) -> Callable[..., int]:
+    def audited(*arguments: Any) -> int:
+        _audit("_thread.start_new_thread", arguments)
+        return start(*arguments)
+
+    return audited
 
 
 def _create_error(what: str, how: str) -> LeftSimulation:
+    remedy = _REMEDIES[what]
+    if what == "a thread":
+        callers = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_stack(sys._getframe())]
+        fitting = (found for module, found in _THREADS.items() if any(c.startswith(module) for c in callers))
+        how, remedy = next(fitting, (how, remedy))
     return LeftSimulation(
-        f"{how} needs {what}, which cannot run in virtual time: {_REMEDIES[what]}, "
+        f"{how} needs {what}, which cannot run in virtual time: {remedy}, "
         "or test in real time with rapid.testing.Network"
     )
 

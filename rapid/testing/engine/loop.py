@@ -7,11 +7,13 @@ import sys
 import threading
 from collections.abc import Callable
 from contextvars import Context, copy_context
+from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from rapid.runtime.environment import current
 from rapid.testing.engine.escapes import refuse
-from rapid.testing.engine.scheduler import Handle, Scheduler
+from rapid.testing.engine.inline import call_inline
+from rapid.testing.engine.scheduler import Handle, Scheduler, is_unhandled
 
 if TYPE_CHECKING:
     from rapid.testing.engine.process import Process
@@ -32,6 +34,21 @@ class Future(asyncio.Future[Any]):
 
 class Task(asyncio.Task[Any]):
     __hash__ = _serial_hash
+
+    def cancel(self, msg: object = None) -> bool:
+        # asyncio forgets the exception of a task that is cancelled too late, as a test does with its load
+        if is_unhandled(self) and not sys._getframe(1).f_globals.get("__name__", "").startswith(_DISCARDING):
+            return False
+        return super().cancel(msg)
+
+
+_DISCARDING = ("rapid.", "asyncio.", "anyio.")
+"""Packages that cancel a finished task in order to discard its outcome."""
+
+
+def _forget(process: Process, task: asyncio.Task[Any]) -> None:
+    del process.tasks[task]
+    process.scheduler.watch(task)
 
 
 def _create_lazy_task(loop: asyncio.AbstractEventLoop, coro: Any, **options: Any) -> Task:
@@ -71,7 +88,7 @@ class Loop(_AbstractLoop):  # type: ignore[misc]  # the methods that refuse are 
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> Any:
         if threading.get_ident() != self._thread:
-            refuse(self.scheduler, "a thread", "call_soon_threadsafe() from another thread")
+            refuse(self.scheduler, "another thread", "call_soon_threadsafe() from outside the run")
         return self.call_soon(callback, *args, context=context)
 
     def call_later(
@@ -102,12 +119,30 @@ class Loop(_AbstractLoop):  # type: ignore[misc]  # the methods that refuse are 
         task = factory(self, coro, context=context, **options)
         if name is not None:
             task.set_name(name)
-        if not task.done():
+        if task.done():
+            self.scheduler.watch(task)
+        else:
             process.tasks[task] = context
-            task.add_done_callback(process.tasks.pop, context=context)
+            task.add_done_callback(partial(_forget, process), context=context)
             if process.is_dead:
                 asyncio.Future.cancel(task)
         return task
+
+    def run_in_executor(self, executor: object, function: Callable[..., object], *args: Any) -> Future:
+        if not self.scheduler.runs_inline:
+            refuse(self.scheduler, "a thread", "loop.run_in_executor()")
+        outcome = self.create_future()
+
+        def call() -> None:
+            if outcome.cancelled():  # an executor drops a function that it has not begun
+                return
+            try:
+                outcome.set_result(call_inline(function, *args))
+            except Exception as error:
+                outcome.set_exception(error)
+
+        self.call_soon(call)
+        return outcome
 
     def get_task_factory(self) -> Any:
         return self._factory
@@ -170,7 +205,6 @@ def _refusing(what: str, method: str) -> Callable[..., NoReturn]:
 
 
 for _what, _methods in {
-    "a thread": "run_in_executor",
     "a process": "subprocess_exec subprocess_shell connect_read_pipe connect_write_pipe",
     "a signal": "add_signal_handler remove_signal_handler",
     "a socket": "getaddrinfo getnameinfo create_connection create_server create_unix_connection "

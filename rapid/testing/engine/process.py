@@ -9,9 +9,11 @@ from contextvars import Context
 from random import Random
 from typing import Any
 
+from rapid.runtime import process_exit
 from rapid.runtime.environment import Environment
 from rapid.testing.engine.loop import Loop
 from rapid.testing.engine.scheduler import Handle, Scheduler
+from rapid.views.status import MemberStatus
 
 UPTIME = 1000.0
 """What each monotonic clock reads when a run begins."""
@@ -95,6 +97,13 @@ class Process(Environment):
         if lost in self._members:
             self._members.remove(lost)
 
+    def read_status(self) -> MemberStatus | None:
+        """Return the status of this process's member, whichever code has created it."""
+        # the registry for the end of the process is the one place that knows all open members
+        runs: list[Any] = list(process_exit._members)
+        found: list[MemberStatus] = [run._feed.status for run in runs if run.environment is self]
+        return None if self.is_dead else min(found, key=lambda status: status.state, default=None)
+
     # faults
 
     def defers(self, handle: Handle) -> bool:
@@ -122,16 +131,14 @@ class Process(Environment):
             self._deferred = [handle for handle in self._deferred if handle.due is None]
         self._release()
 
-    def block(self, seconds: float) -> None:
-        """Run nothing on the application's loop for so many true seconds."""
-
-        def unblock() -> None:
-            self._blocks -= 1
-            self._release()
-
+    def block(self) -> None:
+        """Run nothing on the application's loop until each such call has had its :meth:`unblock`."""
         self._blocks += 1
         self.is_hindered = True
-        self.scheduler.call_at(self.scheduler.now + seconds, unblock)
+
+    def unblock(self) -> None:
+        self._blocks -= 1
+        self._release()
 
     def kill(self) -> None:
         """Run nothing ever again. To other processes its tasks look cancelled and its members closed."""

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.log import log
 from rapid.testing.engine.escapes import refusing_escapes
+from rapid.testing.engine.inline import running_inline
 from rapid.testing.engine.loop import Loop, Task
 from rapid.testing.engine.process import Process
 
@@ -24,6 +25,9 @@ Record = Callable[[int, str, dict[str, Any]], bool]
 
 GRACE = 60.0
 """Virtual seconds that the test's own tasks get to end after their cancellation."""
+
+FURTHER = 3
+"""The most errors that a failure names beside its own."""
 
 _one_run = threading.Lock()
 
@@ -50,13 +54,15 @@ def run_to_end(
         try:
             task = Task(_await(main), loop=loop, context=(context := copy_context()))
             test.tasks[task] = context
-            with refusing_escapes(scheduler):
+            with refusing_escapes(scheduler), running_inline(scheduler):
                 scheduler.run(task.done, time_limit)
                 if task.done():
                     del test.tasks[task]
                     _end_after(task, test)
-            if scheduler.failure is not None:
-                raise scheduler.failure
+            if errors := _order_errors(scheduler.failure, scheduler.take_unhandled()):
+                for other in errors[1 : 1 + FURTHER]:
+                    errors[0].add_note(f"the run also had the error {other!r}")
+                raise errors[0]
             if not task.done():
                 raise WaitTimeout(
                     f"the test cannot end within time_limit={time_limit:g} virtual seconds; "
@@ -68,6 +74,13 @@ def run_to_end(
             _clear_away(loop, processes)
 
 
+def _order_errors(failure: BaseException | None, unhandled: list[BaseException]) -> list[BaseException]:
+    """Return the errors of a run, the likely cause first: a wait times out because a task has died."""
+    if failure is None:
+        return unhandled
+    return [*unhandled, failure] if isinstance(failure, TimeoutError | WaitTimeout) else [failure, *unhandled]
+
+
 def _end_after(main: Task, test: Process) -> None:
     """Take the failure of the test, or cancel the tasks that it has left and wait for them."""
     scheduler = test.scheduler
@@ -76,7 +89,7 @@ def _end_after(main: Task, test: Process) -> None:
     for left in list(test.tasks):
         left.cancel()
     scheduler.run(lambda: not test.tasks, scheduler.now + GRACE)
-    gc.collect(1)  # a task reports its unhandled exception when it is freed
+    gc.collect(1)  # a future reports its unhandled exception when it is freed
 
 
 async def _await(main: Callable[[], Awaitable[Result]]) -> Result:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import itertools
+import weakref
 from collections import deque
 from collections.abc import Callable
 from contextvars import Context
@@ -22,6 +23,11 @@ FREE_TURNS = 1000
 BUSY_TURN = 0.001
 TURNS_PER_COLLECTION = 20_000
 """Garbage is collected by the count of turns, because finalizers may schedule callbacks."""
+
+
+def is_unhandled(task: Any) -> bool:
+    """Return whether a task has an exception that nobody has asked for. Asking for it would change that."""
+    return bool(task._log_traceback)
 
 
 class Handle:
@@ -67,12 +73,35 @@ class Scheduler:
         self.has_ended = False
         self.failure: BaseException | None = None
         """What has ended the run before its time."""
+        self.runs_inline = False
+        """Whether a function for a worker thread is called at once."""
+        self._failed_tasks: list[weakref.ref[asyncio.Task[Any]]] = []
+        self._side_serials = itertools.count(-1 << 60)
         self._timers: list[tuple[float, int, Handle | Callable[[], object]]] = []
 
     def fail(self, error: BaseException) -> None:
         """End the run after this turn. The first error counts."""
         if self.failure is None:
             self.failure = error
+
+    def watch(self, task: asyncio.Task[Any]) -> None:
+        """Remember a task that has ended with an exception, until some code retrieves that."""
+        if is_unhandled(task):
+            self._failed_tasks.append(weakref.ref(task))  # a task that is freed reports itself
+
+    def take_unhandled(self) -> list[BaseException]:
+        """Return the exceptions of tasks that no code has retrieved, the oldest first."""
+        errors = []
+        for reference in self._failed_tasks:
+            if (task := reference()) is not None and is_unhandled(task) and (error := task.exception()):
+                name = getattr(task.get_coro(), "__qualname__", "a coroutine")
+                error.add_note(f"nothing handled this error of the task that ran {name}()")
+                errors.append(error)
+        return errors
+
+    def call_aside(self, when: float, event: Callable[[], object]) -> None:
+        """Call a function as :meth:`call_at` does, but with no trace in the run if it does nothing."""
+        heappush(self._timers, (when, next(self._side_serials), event))
 
     def call_at(self, when: float, event: Callable[[], object]) -> None:
         """Call a function of the simulation itself at a true time. No fault delays it."""

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable
+from dataclasses import dataclass
 from ipaddress import IPv4Address
 from math import inf
 from random import Random
-from typing import Any
+from typing import Any, Protocol
 
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
@@ -26,13 +28,37 @@ _FIRST_ADDRESS = int(IPv4Address("250.0.0.1"))
 class Link:
     """The direction from one host to another."""
 
-    __slots__ = ("bandwidth", "busy_until", "is_cut", "latency")
+    __slots__ = ("bandwidth", "busy_until", "is_cut", "latency", "loss")
 
-    def __init__(self, latency: tuple[float, float], bandwidth: float) -> None:
-        self.latency = latency
-        self.bandwidth = bandwidth
-        self.is_cut = False
+    def __init__(self) -> None:
         self.busy_until = 0.0
+        self.reset()
+
+    def reset(self) -> None:
+        self.latency = LATENCY
+        self.bandwidth = inf
+        self.loss = 0.0
+        self.is_cut = False
+
+
+@dataclass(eq=False)
+class Condition:
+    """Attributes for some links. Where conditions overlap, the latest one with an attribute decides it."""
+
+    covers: Callable[[Host, Host], bool]
+    attributes: dict[str, object]
+
+    def apply(self, source: Host, target: Host, link: Link) -> None:
+        if self.covers(source, target):
+            for name, value in self.attributes.items():
+                setattr(link, name, value)
+
+
+class Circuit(Protocol):
+    """A connection between two hosts, as faults see it."""
+
+    def reconsider(self) -> None: ...
+    def reset(self, host: Host) -> None: ...
 
 
 class Wires:
@@ -48,16 +74,16 @@ class Wires:
         self.hosts: dict[str, Host] = {}
         self.processes: list[Process] = []
         """All that ever ran."""
-        self.connections: dict[Connection, None] = {}
-        self.default = Link(LATENCY, inf)
+        self.connections: dict[Circuit, None] = {}
+        self._conditions: list[Condition] = []
         self.links: dict[tuple[Host, Host], Link] = {}
         self._side_of: dict[Host, int] = {}
+        self._numbers = itertools.count(1)
         # addresses decide the rings and the owners, so each seed has others
         self._first = _FIRST_ADDRESS + (random.getrandbits(16) << 8)
 
-    def add_host(self) -> Host:
-        number = len(self.hosts)
-        host = Host(self, str(IPv4Address(self._first + number)), f"m{number + 1}")
+    def add_host(self, name: str | None = None) -> Host:
+        host = Host(self, str(IPv4Address(self._first + len(self.hosts))), name or f"m{next(self._numbers)}")
         self.hosts[host.address] = virtual_hosts[host.address] = host
         return host
 
@@ -68,8 +94,24 @@ class Wires:
 
     def link(self, source: Host, target: Host) -> Link:
         if (link := self.links.get((source, target))) is None:
-            link = self.links[source, target] = Link(self.default.latency, self.default.bandwidth)
+            link = self.links[source, target] = Link()
+            for condition in self._conditions:
+                condition.apply(source, target, link)
         return link
+
+    def impose(self, condition: Condition) -> None:
+        self._conditions.append(condition)
+        for (source, target), link in self.links.items():
+            condition.apply(source, target, link)
+
+    def lift(self, condition: Condition) -> None:
+        """Give the links of a condition what the remaining conditions say."""
+        self._conditions.remove(condition)
+        for (source, target), link in self.links.items():
+            if condition.covers(source, target):
+                link.reset()
+                for other in self._conditions:
+                    other.apply(source, target, link)
 
     def divide(self, side_of: dict[Host, int]) -> None:
         """Replace the partition. Hosts without a side share one."""
@@ -113,6 +155,8 @@ class Host:
         self.servers: dict[int, Server] = {}
         self.is_off = False
         """Whether the machine has lost power or sleeps, so that not even its kernel answers."""
+        self.on_boot: list[Callable[[], object]] = []
+        """Called once, when the next process starts."""
 
     def boot(self) -> Process:
         """Return the process of this host, which is a new one after a crash."""
@@ -120,6 +164,8 @@ class Host:
             self.process = self.wires.start_process(self.machine)
             self.is_off = False
             self.wires.changed()
+            while self.on_boot:
+                self.on_boot.pop()()
         return self.process
 
     def crash(self, *, silent: bool) -> None:

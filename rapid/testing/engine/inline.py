@@ -1,0 +1,57 @@
+"""Calls the functions that are meant for worker threads on the event loop, where they take no time."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from contextvars import copy_context
+from importlib import import_module
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from rapid.runtime.environment import environment
+from rapid.testing.engine.escapes import refuse, replaced
+
+if TYPE_CHECKING:
+    from rapid.testing.engine.scheduler import Scheduler
+
+Result = TypeVar("Result")
+
+
+def call_inline(function: Callable[..., Result], *arguments: Any) -> Result:
+    """Call a function as a worker thread would: without a running event loop."""
+    loop: Any = asyncio.get_running_loop()
+    wait, thread = threading.Condition.wait, threading.get_ident()
+
+    def refuse_to_wait(condition: threading.Condition, timeout: float | None = None) -> bool:
+        # events, queues and concurrent futures all wait here, and the loop that could wake them stands still
+        if threading.get_ident() == thread:
+            refuse(loop.scheduler, "a thread", "a wait")
+        return wait(condition, timeout)
+
+    asyncio._set_running_loop(None)
+    try:
+        with replaced(threading.Condition, "wait", refuse_to_wait):
+            return function(*arguments)
+    finally:
+        asyncio._set_running_loop(loop)
+
+
+@contextmanager
+def running_inline(scheduler: Scheduler) -> Iterator[None]:
+    """Keep AnyIO, and so Starlette and FastAPI, from starting worker threads if the run asks for that."""
+    with ExitStack() as patches:
+        if scheduler.runs_inline and find_spec("anyio") is not None:
+            backend = import_module("anyio._backends._asyncio").AsyncIOBackend
+            on_thread = backend.run_sync_in_worker_thread
+
+            async def run_sync(function: Callable[..., object], arguments: Any, **options: Any) -> object:
+                if not environment().is_virtual:
+                    return await on_thread(function, arguments, **options)
+                await asyncio.sleep(0)
+                return copy_context().run(call_inline, function, *arguments)
+
+            patches.enter_context(replaced(backend, "run_sync_in_worker_thread", staticmethod(run_sync)))
+        yield

@@ -1,0 +1,84 @@
+"""A fault that is planned, and one that is in effect."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import KW_ONLY, dataclass
+from math import inf
+from typing import TYPE_CHECKING, Self
+
+from rapid.arguments import require_number
+from rapid.durations import require_seconds
+from rapid.errors import SettingsError
+
+if TYPE_CHECKING:
+    from rapid.testing.network import Located
+
+
+@dataclass(frozen=True, repr=False)
+class Fault:
+    """One fault for :meth:`VirtualNetwork.inject_faults`. The report of a failure prints these."""
+
+    kind: str
+    """One of the kinds of that method."""
+    hosts: Located | Iterable[Located] | None
+    """The victims: a name such as ``"m2"``, a member, or a list. For a fault of links, None means all."""
+    _: KW_ONLY
+    at: float
+    """Seconds from the call to the fault."""
+    seconds: float
+    """How long it lasts."""
+    to: Located | Iterable[Located] | None = None
+    """For ``"cut"``, the receivers that ``hosts`` do not reach; None means all."""
+    amount: float | None = None
+    """The fraction of ``"loss"``, the most seconds of ``"slow"``, the rate of ``"drift"``, or the seconds of
+    ``"jump"``."""
+
+    def __post_init__(self) -> None:
+        for name in ("at", "seconds"):
+            if not 0 <= (value := require_seconds(name, getattr(self, name))) < inf:
+                raise SettingsError(name, f"expected a finite number of seconds from 0, not {value!r}")
+            object.__setattr__(self, name, value)
+        if self.amount is not None:
+            require_number("amount", self.amount)
+
+    def __repr__(self) -> str:
+        fields = {"to": self.to, "at": self.at, "seconds": self.seconds, "amount": self.amount}
+        given = ", ".join(f"{name}={value!r}" for name, value in fields.items() if value is not None)
+        return f"Fault({self.kind!r}, {self.hosts!r}, {given})".replace("'", '"')
+
+
+class ActiveFault:
+    """A fault that has begun. Call :meth:`end`, or use it in a ``with`` block, to end this fault alone."""
+
+    def __init__(
+        self, kind: str, hosts: tuple[str, ...], clock: Callable[[], float], undo: Callable[[], object]
+    ) -> None:
+        self.kind: str = kind
+        """The method that began it, such as ``"crash"`` or ``"cut"``."""
+        self.hosts: tuple[str, ...] = hosts
+        """The addresses that the call named."""
+        self.began: float = clock()
+        """The time of its beginning; in virtual time, by :attr:`VirtualNetwork.now`."""
+        self.ended: float = inf
+        """The time of its end; ``inf`` while it lasts."""
+        self._clock, self._undo = clock, undo
+
+    def end(self) -> None:
+        """End this fault and no other. After a crash the program starts again. Idempotent."""
+        if self.ended == inf:
+            self._expire()
+            self._undo()
+
+    def _expire(self) -> None:
+        """Record that another call has ended the fault."""
+        self.ended = min(self.ended, self._clock())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.end()
+
+    def __repr__(self) -> str:
+        return f"<{self.kind} of {', '.join(self.hosts) or 'all'} from {self.began:.3f} to {self.ended:.3f}>"

@@ -1,0 +1,148 @@
+"""What runs on a host of a virtual network, with the way to stop it and to start it again."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from rapid.cluster import Cluster
+from rapid.errors import JoinError, StateError
+from rapid.overlay.member import Endpoint, as_endpoint
+
+if TYPE_CHECKING:
+    from rapid.testing.virtual_network import VirtualNetwork
+
+App = Callable[[Cluster], Awaitable[object]]
+
+BACKOFF = 1.0
+"""Seconds before a supervised program tries again to join."""
+
+
+class Program:
+    """Your program on one host, as :meth:`VirtualNetwork.launch` returns it. Faults take it as a member."""
+
+    def __init__(
+        self, network: VirtualNetwork, address: str, main: Callable[[str], Awaitable[object]]
+    ) -> None:
+        self._network, self._address, self._main = network, address, main
+        self._task: asyncio.Task[Any] | None = None
+
+    @property
+    def endpoint(self) -> Endpoint:
+        """The address on which its member must listen."""
+        return as_endpoint(self._address)
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self._address})"
+
+    @property
+    def _is_running(self) -> bool:
+        return self._task is not None and not self._task.done()
+
+    @property
+    def _is_started(self) -> bool:
+        """Whether the program's start-up is over, apart from the join of its member."""
+        return True
+
+    def _spawn(self, *, supervised: bool = False) -> None:
+        """Begin a run. A supervised one begins again when it cannot join, as under systemd or Kubernetes."""
+        self._watch(self._run(supervised))
+
+    async def _restart(self) -> Any:
+        """Begin a run, and return what the test holds once the start-up is over."""
+        self._spawn()
+        await self._network.until(lambda: self._is_started, None)
+        return self
+
+    async def _stop(self) -> None:
+        """End the run as at SIGTERM. This runs in the program's process."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+
+    async def _run(self, supervised: bool) -> None:
+        while True:
+            try:
+                await self._main(self._address)
+            except JoinError as error:
+                if not supervised:
+                    raise
+                self._network.note("could not join, and starts again", reason=str(error))
+                await asyncio.sleep(BACKOFF)
+            else:
+                return
+
+    def _watch(self, run: Coroutine[Any, Any, object]) -> None:
+        self._task = self._network.spawn(self._address, run)
+        self._task.add_done_callback(self._network._check_task)
+
+
+class MemberProgram(Program):
+    """A member that the network itself creates, with its ``app``."""
+
+    def __init__(
+        self, network: VirtualNetwork, listen: str | Endpoint, app: App | None, options: dict[str, Any]
+    ) -> None:
+        super().__init__(network, str(listen), lambda _: self._restart())
+        self.options = options
+        self._is_joining = False
+        self.cluster: Cluster | None = None
+        self._app = app
+
+    @property
+    def _is_running(self) -> bool:
+        """Whether its member is open or about to be. It outlives an ``app`` that returns."""
+        if self.cluster is None:
+            return self._is_joining or super()._is_running
+        return self.cluster.status.state.is_live
+
+    @property
+    def _is_started(self) -> bool:
+        return self.cluster is not None
+
+    def _spawn(self, *, supervised: bool = False) -> None:
+        self.cluster = None
+        super()._spawn(supervised=supervised)
+
+    async def start(self, seeds: object) -> Cluster:
+        """Start the member, with these seeds unless it has its own, and then its ``app``."""
+        self._is_joining, self.cluster = True, None
+        try:
+            cluster = await self._network._join(self._address, {"seeds": seeds, **self.options})
+        finally:
+            self._is_joining = False
+        self.cluster = cluster
+        if self._app is not None:
+            self._watch(_call(self._app, cluster))
+        return cluster
+
+    async def _restart(self) -> Cluster:
+        return await self.start(self._find_seeds)
+
+    async def _find_seeds(self) -> list[str]:
+        """List the running members, this one too, in one order for all, as a name service would.
+
+        The first one founds the cluster when all have restarted, so voters come first.
+        """
+        network = self._network
+        peers = [one for host, one in network._programs.items() if one is self or network._is_running(host)]
+        peers.sort(key=lambda one: not self._may_found(one))
+        return [one._address for one in peers]
+
+    def _may_found(self, other: Program) -> bool:
+        if not isinstance(other, MemberProgram):
+            return False
+        is_ours = other.options.get("cluster_name", "") == self.options.get("cluster_name", "")
+        return is_ours and bool(other.options.get("votes", True))
+
+    async def _stop(self) -> None:
+        await super()._stop()
+        if self.cluster is not None:
+            with suppress(StateError):  # the app has closed it
+                await self.cluster.__aexit__(None, None, None)
+
+
+async def _call(app: App, cluster: Cluster) -> None:
+    await app(cluster)

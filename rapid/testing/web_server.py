@@ -1,0 +1,109 @@
+"""Runs an ASGI application in a virtual process, as uvicorn runs it in a real one."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, MutableMapping
+from typing import TYPE_CHECKING, Any
+
+from rapid.errors import StateError
+from rapid.testing.programs import Program
+
+if TYPE_CHECKING:
+    from rapid.testing.virtual_network import VirtualNetwork
+
+Message = MutableMapping[str, Any]
+Receive = Callable[[], Awaitable[Message]]
+Send = Callable[[Message], Awaitable[None]]
+Application = Callable[[Message, Receive, Send], Awaitable[None]]
+
+
+class WebServer(Program):
+    """One replica of a web service, as :meth:`VirtualNetwork.serve` returns it.
+
+    It is an ASGI application itself, for a client such as ``httpx.ASGITransport``. Each request runs in the
+    replica's present process, and no cut link hinders the client. As from a load balancer, the response is
+    503 while the replica is down, and 502 if it dies before its response. An exception of the application
+    reaches the client's code.
+    """
+
+    def __init__(self, network: VirtualNetwork, address: str, create: Callable[[], Application]) -> None:
+        super().__init__(network, address, self._live)
+        self._create = create
+        self._app: Application | None = None
+        self._state: dict[str, Any] = {}
+        self._orders: asyncio.Queue[Message] = asyncio.Queue()
+        self._requests: dict[asyncio.Task[None], None] = {}
+
+    async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
+        """Serve one HTTP request or WebSocket."""
+        if scope["type"] == "lifespan":
+            raise StateError("network.serve() runs the lifespan; send only requests to a WebServer")
+        if (app := self._app) is None or not self._is_started:
+            await _refuse(scope, send, 503)
+            return
+        has_begun = False
+
+        async def send_on(message: Message) -> None:
+            nonlocal has_begun
+            has_begun = True
+            await send(message)
+
+        async def serve() -> None:
+            await app({**scope, "state": dict(self._state)}, receive, send_on)
+
+        request = self._network.spawn(self, serve())
+        self._requests[request] = None
+        request.add_done_callback(self._requests.pop)
+        await asyncio.wait([request])  # a client that gives up does not cancel the server's work
+        if not request.cancelled():
+            request.result()
+        elif has_begun and scope["type"] == "http":
+            raise ConnectionResetError(f"{self._network.name(self)} died during its response")
+        else:
+            await _refuse(scope, send, 502)
+
+    @property
+    def _is_started(self) -> bool:
+        return self._app is not None and self._is_running
+
+    def _spawn(self, *, supervised: bool = False) -> None:
+        self._app = None
+        super()._spawn(supervised=supervised)
+
+    async def _live(self, address: str) -> None:
+        app, failures = self._create(), []
+        self._state, self._orders, self._requests = {}, asyncio.Queue(), {}
+        self._orders.put_nowait({"type": "lifespan.startup"})
+
+        async def send(message: Message) -> None:
+            if message["type"] == "lifespan.startup.complete":
+                self._app = app
+            elif message["type"] == "lifespan.shutdown.complete":
+                failures.clear()
+            else:
+                failures.append(message.get("message") or message["type"])
+
+        failures.append("it returned before its shutdown")
+        scope = {"type": "lifespan", "asgi": {"version": "3.0"}, "state": self._state}
+        await app(scope, self._orders.get, send)
+        if failures:
+            raise StateError(f"the lifespan of the application has failed: {failures[-1]}")
+
+    async def _stop(self) -> None:
+        if self._task is None or not self._is_started:
+            await super()._stop()
+            return
+        self._app = None
+        if self._requests:
+            await asyncio.wait(self._requests)
+        self._orders.put_nowait({"type": "lifespan.shutdown"})
+        await asyncio.wait([self._task])
+
+
+async def _refuse(scope: Message, send: Send, status: int) -> None:
+    if scope["type"] == "websocket":
+        await send({"type": "websocket.close", "code": 1006})
+    else:
+        await send({"type": "http.response.start", "status": status, "headers": []})
+        await send({"type": "http.response.body", "body": b""})
