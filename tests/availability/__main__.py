@@ -1,0 +1,119 @@
+"""Prints how this code and the last releases fare in the same stories: python -m tests.availability."""
+
+from __future__ import annotations
+
+import argparse
+import hashlib
+import io
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+from math import inf
+from pathlib import Path
+from statistics import median
+
+from tests.availability.membership import WAIT
+from tests.availability.tell import STORIES
+from tests.compat.releases import COMMITS
+
+ROOT = Path(__file__).parents[2]
+HERE = "main"
+LEGEND = f"""
+A time is the median for which a faulty member stayed, with the median of the views until then; "stays" is
+over {WAIT:g} s. Counts are sums over {{seeds}} seeds, and left out where they are 0: healthy members that
+were removed, lost leases of healthy owners, and runs that did not heal unaided."""
+
+
+def export(version):
+    """Return a folder with the library of a release.
+
+    A release with virtual time gets today's test kit, so that all columns have one model of the network.
+    """
+    folder = ROOT / "build/availability" / version
+    shutil.rmtree(folder / "rapid", ignore_errors=True)
+    command = ["git", "archive", COMMITS[version], "rapid"]
+    archive = subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
+    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+        files.extractall(folder, filter="data")
+    if (folder / "rapid/testing/virtual_network.py").exists():
+        shutil.copytree(ROOT / "rapid/testing", folder / "rapid/testing", dirs_exist_ok=True)
+    return folder
+
+
+def run(folder, names, seeds):
+    command = [sys.executable, "-P", "-m", "tests.availability.tell", str(seeds), *names]
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, (folder, ROOT)))}
+    printed = subprocess.run(command, env=environment, check=True, stdout=subprocess.PIPE).stdout
+    return dict(zip(names, map(json.loads, printed.splitlines()), strict=True))
+
+
+def run_release(version, names, seeds):
+    """Return the results of a release. They are kept until the stories or the kit change."""
+    sources = [*Path(__file__).parent.glob("*.py"), *(ROOT / "rapid/testing").rglob("*.py")]
+    sources.append(ROOT / "tests/worlds/availability.py")
+    key = hashlib.sha256(b"".join(map(Path.read_bytes, sorted(sources)))).hexdigest()[:12]
+    folder = export(version)
+    file = folder / f"{key}-{seeds}.json"
+    results = json.loads(file.read_text()) if file.exists() else {}
+    if missing := [name for name in names if name not in results]:
+        file.write_text(json.dumps(results := results | run(folder, missing, seeds)))
+    return results
+
+
+def format_cell(runs):
+    if isinstance(runs, str):
+        return "cannot run"
+    parts = []
+    if stays := [one["stayed"] for one in runs if "stayed" in one]:
+        parts.append("stays" if median(stays) == inf else f"{median(stays):.1f} s")
+        if median(stays) < inf and "views" in runs[0]:
+            views = median(one["views"] for one in runs)
+            parts.append(f"{views:g} view{'s' * (views != 1)}")
+        if 0 < stays.count(inf) < len(stays):
+            parts.append(f"stays in {stays.count(inf)} of {len(stays)}")
+    if "frames" in runs[0]:
+        parts.append(f"{median(one['frames'] for one in runs):.1f} frames/s each")
+    for name, text in ("evictions", "healthy removed"), ("interruptions", "interrupted"):
+        if count := sum(one.get(name, 0) for one in runs):
+            parts.append(f"{count} {text}")
+    if count := sum(not one["healed"] for one in runs):
+        parts.append(f"{count} not healed")
+    return ", ".join(parts) or "no harm"
+
+
+def format_table(names, columns):
+    rows = [
+        ["story", *columns],
+        *([name, *(format_cell(one[name]) for one in columns.values())] for name in names),
+    ]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    rows.insert(1, ["-" * width for width in widths])
+    return "\n".join(f"| {' | '.join(map(str.ljust, row, widths))} |" for row in rows)
+
+
+def main(arguments=None):
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only", default="", metavar="PATTERN", help="the stories whose names match")
+    parser.add_argument("--seeds", type=int, default=5, help="runs of each story")
+    parser.add_argument(
+        "--releases", nargs="*", choices=COMMITS, default=list(COMMITS)[-2:], help="by default the last two"
+    )
+    options = parser.parse_args(arguments)
+    if options.seeds < 1:
+        parser.error("--seeds must be at least 1")
+    if not (names := [name for name in STORIES if re.search(options.only, name)]):
+        parser.error(f"no story matches {options.only!r}; they are:\n" + "\n".join(STORIES))
+    columns = {version: run_release(version, names, options.seeds) for version in options.releases}
+    columns[HERE] = run(ROOT, names, options.seeds)
+    print(format_table(names, columns), LEGEND.format(seeds=options.seeds), sep="\n")
+    for version, results in columns.items():
+        for reason in sorted({results[name] for name in names if isinstance(results[name], str)}):
+            print(f"{version} cannot run some stories: {reason}.")
+
+
+if __name__ == "__main__":
+    main()

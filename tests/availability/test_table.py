@@ -1,0 +1,50 @@
+"""The table of availability runs its stories, and its figures move when availability does."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from rapid.testing import virtual
+from tests.availability.__main__ import main
+from tests.availability.tell import tell
+from tests.worlds.availability import measure
+
+
+def test_a_story_of_each_kind_gives_its_figures() -> None:
+    [killed], [dead] = tell("1 of 10 is killed", 1), tell("1 of 3 owners loses power", 1)
+    assert 0 < killed.pop("stayed") < 2.5 < dead.pop("stayed") < 10
+    assert killed == {"views": 1, "evictions": 0, "healed": True}
+    assert dead == {"evictions": 0, "interruptions": 0, "healed": True}
+
+
+@virtual
+async def test_only_harm_to_healthy_members_counts(network) -> None:
+    a, b, _ = await network.start(3)
+    lapse = "exclusive work is interrupted until its lease is renewed"
+
+    async def log():
+        network.note(lapse)
+        network.note(lapse)
+
+    await b.close()  # no fault explains its removal
+    await network.until(lambda: a.view.size == 2)
+    await network.spawn(a, log())
+    await asyncio.sleep(1)
+    with network.isolate(a):
+        await network.spawn(a, log())
+        await asyncio.sleep(2)
+    found = measure(network, healed=False)
+    assert (found.evictions, found.interruptions, found.healed) == (1, 1, 0)
+    assert found.stays == [pytest.approx(2, abs=0.01)]
+
+
+@pytest.mark.verify
+def test_the_table_has_the_last_releases(capsys) -> None:
+    main(["--seeds", "1", "--releases", "0.2.0", "0.3.0", "--only", "is killed$|owners are idle"])
+    heading, _, killed, idle, *_, remark = capsys.readouterr().out.splitlines()
+    assert heading.replace(" ", "") == "|story|0.2.0|0.3.0|main|"
+    assert killed.count("1 view") == 3
+    assert idle.count("frames/s") == 2
+    assert remark == "0.2.0 cannot run some stories: it has no virtual time for real members."
