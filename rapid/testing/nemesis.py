@@ -139,7 +139,7 @@ class Nemesis:
 
     def _call_at(self, at: float, action: Callable[[], None]) -> None:
         # aside, so that a run with the list of the faults that struck equals the run that drew them
-        self._network._scheduler.call_aside(self._began + at, lambda: self._is_over or action())
+        self._network._scheduler.call_aside(self._began + at, lambda: None if self._is_over else action())
 
     # drawing
 
@@ -162,7 +162,8 @@ class Nemesis:
             group = sorted(running[: random.randint(1, most)])
             return replace(fault, hosts=group if len(group) > 1 else group[0])
         if kind == "cut":
-            ways = [(running[0], None), (None, running[0]), *((running[0], one) for one in running[1:2])]
+            ways: list[tuple[str | None, str | None]] = [(running[0], None), (None, running[0])]
+            ways += [(running[0], other) for other in running[1:2]]
             source, target = random.choice(ways)
             return replace(fault, hosts=source, to=target)
         if kind == "loss" and random.random() < 0.5:
@@ -170,7 +171,7 @@ class Nemesis:
                 fault, hosts=None, amount=random.choice([0.01, 0.1 if self._keeps_quorum else 0.3])
             )
         timeout = self._network.settings.probe_timeout
-        amounts = {
+        amounts: dict[str, list[float]] = {
             "loss": [0.1, 0.3, 0.8],
             "slow": [round(factor * timeout, 3) for factor in (0.2, 1, 3)],
             "drift": [0.91, 0.99, 1.01, 1.09],  # leases allow for a tenth
@@ -201,7 +202,7 @@ class Nemesis:
         ready = {name: status for name, status in statuses.items() if status.state.is_ready}
         healthy = set(ready) - victims - self._find_victims(_DISABLING, lingering)
         electorates = [
-            {network.name(one) for one in (*status.view.voters, *status.seats)}
+            {*map(network.name, status.view.voters), *map(network.name, status.seats)}
             for name, status in ready.items()
             if status.view is not None and name in healthy
         ]

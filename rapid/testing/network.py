@@ -146,7 +146,7 @@ class Network:
         """End the partition. Members that were evicted meanwhile join again by themselves."""
         self._divide({})
 
-    async def crash(self, *members: Cluster) -> None:
+    async def crash(self, *members: Cluster) -> ActiveFault | None:
         """Stop members as if their processes were killed: nothing that they send from now on arrives.
 
         Their connections break and their ports refuse new ones. For a host that loses power, and so goes
@@ -155,6 +155,7 @@ class Network:
         for host in [self._host(member) for member in members]:
             host.crash()
         await asyncio.gather(*(member.close() for member in members))
+        return None  # only a virtual network can start a member again
 
     async def until(
         self,

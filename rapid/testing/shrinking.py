@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import combinations
 from typing import TypeVar
 
@@ -15,9 +16,55 @@ RUNS = 150
 """The most runs for one failure."""
 FEW = 6
 """Of up to so many faults, all smaller choices are tried."""
+UNREPEATABLE = (
+    "the faults were not shrunk, because a second run of this seed differs: create all state within the "
+    "test function, and use no real clock and no randomness but that of network.random or the module random"
+)
 
 
-def shrink(items: Sequence[Item], fails: Callable[[list[Item]], bool]) -> tuple[list[Item], bool]:
+@dataclass(frozen=True)
+class Attempt:
+    """The outcome of one run."""
+
+    error: BaseException | None
+    digest: str
+    faults: list[list[Fault]]
+    """The faults that struck in each call of ``inject_faults``."""
+    has_risked_quorum: bool
+
+
+def shrink_failure(
+    first: Attempt, repeat: Callable[[list[list[Fault]]], Attempt], seed: int
+) -> BaseException:
+    """Return the failure of ``first`` with as few faults as can be found, and a note that lists them."""
+    assert first.error is not None, "it has failed"
+    smallest, identity = first.error, _identify(first.error)
+    struck = [(call, fault) for call, faults in enumerate(first.faults) for fault in faults]
+
+    def sort_by_call(faults: list[tuple[int, Fault]]) -> list[list[Fault]]:
+        return [[fault for at, fault in faults if at == call] for call in range(len(first.faults))]
+
+    def fails(faults: list[tuple[int, Fault]]) -> bool:
+        nonlocal smallest
+        again = repeat(sort_by_call(faults))
+        # without one fault, another may strike a voter that the quorum now needs
+        if again.error is None or (again.has_risked_quorum and not first.has_risked_quorum):
+            return False
+        if is_same := _identify(again.error) == identity:
+            smallest = again.error
+        return is_same
+
+    # with state left over from the first run, a test could fail with any faults or none
+    second = repeat(first.faults)
+    if second.error is None or (second.digest, _identify(second.error)) != (first.digest, identity):
+        smallest.add_note(UNREPEATABLE)
+        return smallest
+    fewest, is_complete = _shrink(struck, fails)
+    smallest.add_note(_format_report(seed, sort_by_call(fewest), len(struck), is_complete=is_complete))
+    return smallest
+
+
+def _shrink(items: Sequence[Item], fails: Callable[[list[Item]], bool]) -> tuple[list[Item], bool]:
     """Return a short part of ``items`` that fails, and whether the search has ended within :data:`RUNS`.
 
     Leaving a fault out changes the timing of all that follows, so a part may fail although a larger one
@@ -55,7 +102,7 @@ def _list_candidates(best: tuple[int, ...]) -> Iterator[tuple[int, ...]]:
         yield from (best[:start] + best[start + size :] for start in starts)
 
 
-def identify(error: BaseException) -> object:
+def _identify(error: BaseException) -> object:
     """Return what two errors share if they are the same failure: the type, and the user's innermost line."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
@@ -67,7 +114,7 @@ def identify(error: BaseException) -> object:
     return type(error), places[-1:]
 
 
-def format_report(seed: int, calls: Sequence[Sequence[Fault]], total: int, *, is_complete: bool) -> str:
+def _format_report(seed: int, calls: Sequence[Sequence[Fault]], total: int, *, is_complete: bool) -> str:
     """Return the note on a shrunk failure, with the faults of each call of ``inject_faults``."""
     count = sum(map(len, calls))
     if not count:

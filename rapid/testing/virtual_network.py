@@ -7,7 +7,7 @@ import logging
 import re
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import ExitStack
 from contextvars import Context
 from datetime import UTC, datetime, timedelta
@@ -20,7 +20,7 @@ from typing import Any, NoReturn, TypeVar, overload
 from rapid.arguments import require_bool, require_callable, require_number, require_whole
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
-from rapid.errors import SettingsError, StateError, WaitTimeout
+from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
 from rapid.runtime.environment import current, environment
 from rapid.settings import Settings
@@ -33,8 +33,9 @@ from rapid.testing.faults import ActiveFault, Fault
 from rapid.testing.nemesis import Kinds, Nemesis, read_kinds
 from rapid.testing.network import PORT, Located, Network, each_of
 from rapid.testing.programs import App, MemberProgram, Program
+from rapid.testing.recovery import await_health
 from rapid.testing.remote import Remote
-from rapid.testing.shrinking import format_report, identify, shrink
+from rapid.testing.shrinking import Attempt, shrink_failure
 from rapid.testing.web_server import Application, WebServer
 from rapid.views.status import MemberStatus
 
@@ -45,15 +46,10 @@ Hosts = Located | Iterable[Located] | None
 START = datetime(2030, 1, 1, tzinfo=UTC)
 SHOWN = 200
 """The most lines of the timeline that a failure prints."""
-HEALTH_POLL = 0.1
 STEADY = 3
 """Probe intervals for which a cluster must stay whole to count as recovered."""
 MOST_FAULTS = 100
 """The most random faults in a second."""
-UNREPEATABLE = (
-    "the faults were not shrunk, because a second run of this seed differs: create all state within the "
-    "test function, and use no real clock and no randomness but that of network.random or the module random"
-)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -163,8 +159,8 @@ class VirtualNetwork(Network):
         except BaseException as error:  # pytest.fail() raises no Exception
             if not (self._shrinks and any(nemesis.struck for nemesis in self._nemeses)):
                 raise
-            failure = error
-        raise self._shrink(main, failure)
+            first = self._summarize(error)
+        raise shrink_failure(first, partial(self._repeat, main), self.seed)
 
     def _run_once(self, main: Callable[[VirtualNetwork], Awaitable[Result]]) -> Result:
         __tracebackhide__ = True
@@ -188,39 +184,23 @@ class VirtualNetwork(Network):
             self._closed = True
             self._wires.close()
 
-    def _shrink(
-        self, main: Callable[[VirtualNetwork], Awaitable[object]], error: BaseException
-    ) -> BaseException:
-        """Return the same failure with as few faults as can be found, and a note that lists them."""
-        struck = [(call, fault) for call, one in enumerate(self._nemeses) for fault in one.struck]
-        was_risky = any(one.has_risked_quorum for one in self._nemeses)
-        identity, smallest, twin = identify(error), error, self
+    def _repeat(
+        self, main: Callable[[VirtualNetwork], Awaitable[object]], faults: list[list[Fault]]
+    ) -> Attempt:
+        """Run ``main`` on a new network of this seed, with these faults for its calls of inject_faults()."""
+        twin = self._create_twin()
+        twin._replay = faults
+        try:
+            twin._run_once(main)
+        except (KeyboardInterrupt, SystemExit):
+            raise
+        except BaseException as error:
+            return twin._summarize(error)
+        return twin._summarize(None)
 
-        def by_call(faults: list[tuple[int, Fault]]) -> list[list[Fault]]:
-            return [[fault for at, fault in faults if at == call] for call in range(len(self._nemeses))]
-
-        def fails(faults: list[tuple[int, Fault]]) -> bool:
-            nonlocal smallest, twin
-            twin = self._create_twin()
-            twin._replay = by_call(faults)
-            try:
-                twin._run_once(main)
-            except (KeyboardInterrupt, SystemExit):
-                raise
-            except BaseException as again:
-                is_fair = was_risky or not any(one.has_risked_quorum for one in twin._nemeses)
-                if is_fair and identify(again) == identity:
-                    smallest = again
-                    return True
-            return False
-
-        # with state left over from the first run, a test could fail with any faults or none
-        if not fails(struck) or twin.digest != self.digest:
-            error.add_note(UNREPEATABLE)
-            return error
-        fewest, is_complete = shrink(struck, fails)
-        smallest.add_note(format_report(self.seed, by_call(fewest), len(struck), is_complete=is_complete))
-        return smallest
+    def _summarize(self, error: BaseException | None) -> Attempt:
+        has_risked_quorum = any(nemesis.has_risked_quorum for nemesis in self._nemeses)
+        return Attempt(error, self.digest, [nemesis.struck for nemesis in self._nemeses], has_risked_quorum)
 
     # members and their code
 
@@ -293,7 +273,7 @@ class VirtualNetwork(Network):
             given = {"seeds": addresses, "settings": self.settings, "state": state, **options}
             create = partial(create_app, partial(Cluster, address, **given))
             servers.append(self._install(WebServer(self, address, create)))
-        await self._await_health(addresses, 120.0, "the replicas have not started")
+        await await_health(self, addresses, 120.0, "the replicas have not started")
         return tuple(servers)
 
     def remote(self, target: object) -> Any:
@@ -311,7 +291,7 @@ class VirtualNetwork(Network):
         return Remote(target, self._wires.add_host(type(target).__name__))
 
     @overload
-    async def restart(self, member: Launched) -> Launched: ...
+    async def restart(self, member: Launched) -> Launched: ...  # type: ignore[overload-overlap]  # the first wins
     @overload
     async def restart(self, member: Located) -> Cluster: ...
     async def restart(self, member: Located) -> Any:
@@ -586,7 +566,7 @@ class VirtualNetwork(Network):
         await nemesis.run()
         self.note("all faults have ended")
         if recovery:
-            await self._await_health(targets, recovery, "the cluster has not recovered", steady=STEADY)
+            await await_health(self, targets, recovery, "the cluster has not recovered", steady=STEADY)
         return nemesis.struck
 
     @property
@@ -710,37 +690,6 @@ class VirtualNetwork(Network):
     def _locate_state(self, host: Host) -> Path:
         self._folder = self._folder or Path(self._files.enter_context(tempfile.TemporaryDirectory()))
         return self._folder / host.machine.name
-
-    async def _await_health(
-        self, members: list[str], seconds: float, problem: str, *, steady: int = 0
-    ) -> None:
-        """Wait until these programs have started, and their members are ready in a view of running hosts.
-
-        That must hold for ``steady`` probe intervals, because a fault that has ended may still evict.
-        """
-
-        def find_problems() -> Iterator[str]:
-            statuses = {name: self.status(name) for name in members if self._is_running(self._host(name))}
-            views = {status.view.digest for status in statuses.values() if status and status.view}
-            for member, status in statuses.items():
-                if status is None or status.view is None or not status.is_ready:
-                    state = "no member" if status is None else f"{status.state} ({status.reason})"
-                    yield f"{self.name(member)} is not ready: {state}"
-                elif not self._program(self._host(member))._is_started:
-                    yield f"{self.name(member)} has not finished its start-up"
-                elif len(views) > 1 or not all(map(self.status, status.view.endpoints)):
-                    names = ",".join(map(self.name, status.view.endpoints))
-                    yield f"{self.name(member)} has {names} in cluster {status.view.cluster_id[:6]}"
-
-        deadline, since = self.now + seconds, inf
-        while True:
-            if problems := list(find_problems()):
-                since = inf
-                if self.now >= deadline:
-                    raise WaitTimeout(f"{problem} within {seconds:g} s: {'; '.join(problems)}")
-            elif self.now >= (since := min(since, self.now)) + steady * self.settings.probe_interval:
-                return
-            await asyncio.sleep(HEALTH_POLL)
 
     def _kill(self, host: Host, fault: ActiveFault, *, silent: bool) -> None:
         def expire() -> None:

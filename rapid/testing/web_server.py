@@ -72,7 +72,7 @@ class WebServer(Program):
         super()._spawn(supervised=supervised)
 
     async def _live(self, address: str) -> None:
-        app, failures = self._create(), []
+        app, failures = self._create(), ["it returned before its shutdown"]
         self._state, self._orders, self._requests = {}, asyncio.Queue(), {}
         self._orders.put_nowait({"type": "lifespan.startup"})
 
@@ -84,7 +84,6 @@ class WebServer(Program):
             else:
                 failures.append(message.get("message") or message["type"])
 
-        failures.append("it returned before its shutdown")
         scope = {"type": "lifespan", "asgi": {"version": "3.0"}, "state": self._state}
         await app(scope, self._orders.get, send)
         if failures:

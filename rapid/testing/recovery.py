@@ -1,0 +1,50 @@
+"""Decides whether the cluster of a virtual network is whole."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from math import inf
+from typing import TYPE_CHECKING
+
+from rapid.errors import WaitTimeout
+
+if TYPE_CHECKING:
+    from rapid.testing.virtual_network import VirtualNetwork
+
+POLL = 0.1
+
+
+async def await_health(
+    network: VirtualNetwork, members: list[str], seconds: float, problem: str, *, steady: int = 0
+) -> None:
+    """Wait until these programs have started, and their members are ready in one view of running hosts.
+
+    That must hold for ``steady`` probe intervals, because a fault that has ended may still evict a member.
+    """
+    deadline, since = network.now + seconds, inf
+    while True:
+        if problems := list(_find_problems(network, members)):
+            since = inf
+            if network.now >= deadline:
+                raise WaitTimeout(f"{problem} within {seconds:g} s: {'; '.join(problems)}")
+        elif network.now >= (since := min(since, network.now)) + steady * network.settings.probe_interval:
+            return
+        await asyncio.sleep(POLL)
+
+
+def _find_problems(network: VirtualNetwork, members: list[str]) -> Iterator[str]:
+    # a program that has ended by itself is not waited for
+    hosts = {host.machine.name: host for host in map(network._host, members) if network._is_running(host)}
+    statuses = {name: network.status(name) for name in hosts}
+    views = {status.view.digest for status in statuses.values() if status and status.view}
+    for name, status in statuses.items():
+        if status is None:
+            yield f"{name} has no member"
+        elif status.view is None or not status.is_ready:
+            yield f"{name} is not ready: {status.state}" + (f" ({status.reason})" if status.reason else "")
+        elif not network._program(hosts[name])._is_started:
+            yield f"{name} has not finished its start-up"
+        elif len(views) > 1 or not all(map(network.status, status.view.endpoints)):
+            names = ",".join(map(network.name, status.view.endpoints))
+            yield f"{name} has {names} in cluster {status.view.cluster_id[:6]}"
