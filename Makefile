@@ -76,7 +76,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 
 .PHONY: help kubernetes-servers prometheus-servers
 .PHONY: quick test lint format types docs reference proto demo install clean
-.PHONY: verify coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres linearizability tooz
+.PHONY: verify availability coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres linearizability tooz
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
 .PHONY: package check-package other-python compat
 
@@ -171,6 +171,11 @@ fuzz: $(VENV)/.installed-fuzz
 	$(BIN)/python -m tests.fuzz.guided codec --drawn --seconds $(FUZZ)
 	$(BIN)/python -m tests.fuzz.guided node --seconds $(FUZZ)
 	$(BIN)/python -m tests.fuzz.guided node --drawn --seconds $(FUZZ)
+
+# the releases come from git, and their results are kept in build/availability
+## how long faulty members stay and how often healthy work stops, beside the last releases; OPTIONS=--help
+availability: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.availability $(OPTIONS)
 
 ## schedules and rapid run through kills and stops; installs Celery and Redis
 failover: $(VENV)/.installed-failover
