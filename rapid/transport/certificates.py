@@ -113,12 +113,10 @@ def _try_handshake(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files) -
         raise TLSError(field, f"{os.fspath(getattr(tls, field))} {problem}")
     found: Mapping[str, Any] = dialled.getpeercert() or {}
     names: list[tuple[str, str]] = list(found.get("subjectAltName", ()))
-    return (
-        [name for kind, name in names if kind == "DNS"],
-        [name for kind, name in names if kind == "IP Address"],
-        *(("certificate", *read_validity(one)) for one in chain[:-1] or chain),
-        ("ca", *read_validity(chain[-1])),
-    )
+    dns, addresses = ([name for kind, name in names if kind == wanted] for wanted in ("DNS", "IP Address"))
+    links = [*(("certificate", one) for one in chain[:-1] or chain), ("ca", chain[-1])]
+    validity = tuple((field, *read_validity(one)) for field, one in links)
+    return dns, addresses, *validity
 
 
 def _verified_chain(connection: Any) -> list[bytes]:
