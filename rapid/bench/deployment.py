@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 from collections.abc import Sequence
@@ -93,7 +94,9 @@ class LocalDeployment:
         if self._source is not None:
             command = with_python(command, sys.executable, str(self._source))
         host = self._hosts.get(address)
-        return await self.fleet.launch(host.command(*command) if host else command, name)
+        # a secret in the user's shell would turn TLS on for the agent, and for no other peer
+        environment = {key: value for key, value in os.environ.items() if not key.startswith("RAPID_SECRET")}
+        return await self.fleet.launch(host.command(*command) if host else command, name, environment)
 
     def release(self, agents: Sequence[AgentProcess]) -> None:
         for agent in agents:

@@ -82,9 +82,11 @@ sys.exit(main(sys.argv[1:]))
 
 
 def test_a_run_prints_its_time_without_any_extra(tmp_path):
-    arguments = "bench run bootstrap --nodes 3 --runs 1 --settle 0 --peers rapid-embedded"
-    done = run_python("-c", WITHOUT_EXTRAS, *arguments.split(), cwd=tmp_path, env=environment())
-    assert re.search(r"bootstrap +rapid-embedded +3 +1 +seconds until all see all +\d", done.stdout)
+    arguments = "bench run bootstrap --nodes 3 --runs 1 --settle 0"
+    # the agents must not see the secret, which they would refuse
+    variables = environment() | {"RAPID_SECRET": "weak"}
+    done = run_python("-c", WITHOUT_EXTRAS, *arguments.split(), cwd=tmp_path, env=variables)
+    assert re.search(r"bootstrap +rapid +3 +1 +seconds until all see all +\d", done.stdout)
 
 
 def test_a_separator_of_thousands_is_named(capsys):
