@@ -26,12 +26,7 @@ cluster = rapid.Cluster(
     # the port at which the voters list this member for Prometheus, at /targets
     metadata={"metrics": "8000"},
     cluster_name=os.environ["CLUSTER_NAME"],
-    tls=rapid.TLS(
-        ca="/etc/rapid/tls/ca.crt",
-        certificate="/etc/rapid/tls/tls.crt",
-        key="/etc/rapid/tls/tls.key",
-        server_name="rapid.internal",
-    ),
+    tls=rapid.TLS.from_secret_file("/etc/rapid/tls/secret"),
 )
 metrics = exposition(cluster)
 

@@ -2,7 +2,7 @@
 # Replace the image, and create two secrets:
 #
 #   kubectl create secret generic rapid-admin --from-literal=token="$(openssl rand -hex 16)"
-#   kubectl create secret generic rapid-tls --from-file=ca.crt --from-file=tls.crt --from-file=tls.key
+#   openssl rand -hex 32 | kubectl create secret generic rapid-secret --from-file=secret=/dev/stdin
 #   kubectl apply -f rapid.yaml
 #
 # This service gives each voter a DNS name that outlives its pod, such as rapid-0.rapid.NAMESPACE.svc.
@@ -43,7 +43,7 @@ spec:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
-        # this group can read the key and write to the state volume
+        # this group can read the secret and write to the state volume
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
@@ -54,7 +54,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: rapid}
       volumes:
         - name: tls
-          secret: {secretName: rapid-tls, defaultMode: 0440}
+          secret: {secretName: rapid-secret, defaultMode: 0440}
       containers:
         - name: rapid
           image: example.org/rapid-agent:0.3.0
@@ -74,11 +74,8 @@ spec:
             # a restart would not help a voter that waits for the others
             - --join-timeout=inf
             - --admin=0.0.0.0:7480
-            - --tls-ca=/etc/rapid/tls/ca.crt
-            - --tls-certificate=/etc/rapid/tls/tls.crt
-            - --tls-key=/etc/rapid/tls/tls.key
-            # the pods share one certificate, because their addresses are not known in advance
-            - --tls-server-name=rapid.internal
+            # a file and not a variable, so that the secret can be rotated without restarts
+            - --secret-file=/etc/rapid/tls/secret
             - --json
           env:
             - name: POD_NAME
@@ -186,7 +183,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       volumes:
         - name: tls
-          secret: {secretName: rapid-tls, defaultMode: 0440}
+          secret: {secretName: rapid-secret, defaultMode: 0440}
       containers:
         - name: application
           image: example.org/rapid-agent:0.3.0

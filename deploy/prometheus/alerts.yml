@@ -40,3 +40,10 @@ groups:
         annotations:
           summary: "Exclusive work on {{ $labels.instance }} outlasted its lease"
           description: Two members may have worked on one item. Look for code that blocks or ignores cancellation.
+
+      - alert: RapidCertificateExpires
+        expr: increase(rapid_certificates_expiring_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires soon, or has expired"
+          description: Its log names the file and the date. Renew the certificate; the member rereads it.

@@ -81,3 +81,17 @@ tests:
               summary: Exclusive work on a outlasted its lease
               description: Two members may have worked on one item. Look for code that blocks or ignores cancellation.
       - {alertname: RapidExclusiveWorkOverran, eval_time: 20m, exp_alerts: []}
+
+  - name: an expiring certificate fires until it is renewed
+    interval: 1m
+    input_series:
+      - {series: 'rapid_certificates_expiring_total{job="j", instance="a"}', values: "1+12x5 61x10"}
+    alert_rule_test:
+      - alertname: RapidCertificateExpires
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, instance: a}
+            exp_annotations:
+              summary: A certificate of a expires soon, or has expired
+              description: Its log names the file and the date. Renew the certificate; the member rereads it.
+      - {alertname: RapidCertificateExpires, eval_time: 12m, exp_alerts: []}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import re
+import secrets
 import shutil
 import tomllib
 from pathlib import Path
@@ -125,8 +126,6 @@ def test_the_agent_accepts_the_arguments_and_uses_tls(
     pytest.importorskip(
         "cryptography", reason="the package cryptography, which makes certificates, is missing"
     )
-    from rapid.cli.certificate_authority import CertificateAuthority, alternative_names
-
     mount = container["volumeMounts"][0]
     (volume,) = pod["spec"]["volumes"]
     assert (mount["name"], mount["readOnly"]) == (volume["name"], True)
@@ -134,13 +133,11 @@ def test_the_agent_accepts_the_arguments_and_uses_tls(
     # readable for the group that the container's user is in, and for nobody else
     assert volume["secret"]["defaultMode"] == 0o440
     assert pod["spec"]["securityContext"]["fsGroup"] == pod["spec"]["securityContext"]["runAsGroup"]
-    name = argument(container, "tls-server-name")
-    made = CertificateAuthority.found_in(tmp_path).certify(name, alternative_names([name]), 1)
-    files = {"tls-ca": made.ca, "tls-certificate": made.certificate, "tls-key": made.key}
-    for option in files:
-        assert argument(container, option).startswith(f"{mount['mountPath']}/")
-    arguments = [text for text in container["args"][1:] if text.partition("=")[0][2:] not in files]
-    arguments += [f"--{option}={file}" for option, file in files.items()]
+    path = argument(container, "secret-file")
+    assert path == f"{mount['mountPath']}/secret"
+    assert f'"{path}"' in (DEPLOY / "kubernetes" / "application.py").read_text(encoding="utf-8")
+    (secret := tmp_path / "secret").write_text(secrets.token_hex(32))
+    arguments = [text.replace(path, str(secret)) for text in container["args"][1:]]
     for variable in container["env"]:
         arguments = [text.replace(f"$({variable['name']})", "x") for text in arguments]
     assert "$(" not in " ".join(arguments)
@@ -148,9 +145,9 @@ def test_the_agent_accepts_the_arguments_and_uses_tls(
     configure(parser)
     configuration = configured(given(parser.parse_args(arguments)), None)
     assert configuration.cluster() is not None
-    keys = {argument(container, option).rpartition("/")[2] for option in files}
+    assert configuration.secret_file == str(secret)
     header = (DEPLOY / "kubernetes" / "rapid.yaml").read_text(encoding="utf-8").partition("apiVersion")[0]
-    assert all(f"--from-file={key}" in header for key in keys)
+    assert "--from-file=secret=" in header
     assert f"generic {volume['secret']['secretName']} " in header
 
 
@@ -238,6 +235,13 @@ def test_the_unit_is_what_systemd_takes(tmp_path: Path) -> None:
     assert verified(_unit(), tmp_path) == ""
     assert "Bogus" in verified(_unit().replace("Type=exec", "Type=exec\nBogus=yes"), tmp_path)
     assert "rapid-agent" in verified(_unit().replace("RestartSec=5s", "RestartSec=soon"), tmp_path)
+
+
+def test_the_unit_gives_the_agent_a_secret() -> None:
+    service = _section(_unit(), "Service")
+    variable, _, path = service["Environment"].partition("=")
+    assert (variable, path) == ("RAPID_SECRET_FILE", f"%d/{service['LoadCredential'].partition(':')[0]}")
+    assert configures(variable)
 
 
 def test_the_unit_s_tls_is_what_the_agent_reads() -> None:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 import secrets
-import subprocess
-import sys
 from math import inf
 from pathlib import Path
 
@@ -34,16 +32,8 @@ class Installation:
         self._directory = directory
 
     def apply(self) -> None:
-        pki = self._directory / "pki"
-        certs = [sys.executable, "-m", "rapid", "certs", str(pki), "--host", "rapid.internal"]
-        subprocess.run(certs, capture_output=True, check=True)
-        files = {
-            "ca.crt": "ca.pem",
-            "tls.crt": "member-rapid.internal.pem",
-            "tls.key": "member-rapid.internal.key",
-        }
-        sources = [f"--from-file={key}={pki / name}" for key, name in files.items()]
-        self.kubectl("create", "secret", "generic", "rapid-tls", *sources)
+        (secret := self._directory / "secret").write_text(f"{secrets.token_hex(32)}\n")
+        self.kubectl("create", "secret", "generic", "rapid-secret", f"--from-file=secret={secret}")
         self.kubectl(
             "create", "secret", "generic", "rapid-admin", f"--from-literal=token={secrets.token_hex()}"
         )
