@@ -7,14 +7,16 @@ from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
 from typing import Self, cast
 
+from rapid.arguments import require_bool
 from rapid.cluster import Cluster
 from rapid.durations import Duration
 from rapid.errors import SettingsError
+from rapid.locking.body import Body
 from rapid.locking.claims import HeldLock
-from rapid.locking.guard import Guard
 from rapid.locking.service import Service
 from rapid.runtime.clock import clock
 from rapid.transport.mailbox import Mailbox
+from rapid.work.steps import intercept_steps
 from rapid.work.wakeup import Wakeup
 
 
@@ -58,7 +60,7 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
                 await asyncio.wrap_future(ended)
 
     def hold(
-        self, name: str, *, timeout: Duration | None = None, limit: int = 1
+        self, name: str, *, timeout: Duration | None = None, limit: int = 1, cancel_tasks: bool = False
     ) -> AbstractAsyncContextManager[HeldLock]:
         """Wait for a lock, in the order of arrival, and hold it for an ``async with``. It is not reentrant.
 
@@ -66,6 +68,8 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
             name: Any text of at most 255 bytes.
             timeout: Seconds to wait; None for ever. With 0 or less, it waits for the answer alone.
             limit: The most holders that this one tolerates, itself included.
+            cancel_tasks: Whether the tasks that the body has started, and did not wait for, are cancelled
+                before the lock is released or lost. By default they go on.
 
         Raises:
             WaitTimeout: The lock was not granted in time. The request is withdrawn.
@@ -74,11 +78,13 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
             SettingsError: The name is too long, or another argument is not valid.
             StateError: The block is not entered, or has ended meanwhile.
         """
-        return cast("AbstractAsyncContextManager[HeldLock]", self._hold(name, timeout, limit))
+        return cast("AbstractAsyncContextManager[HeldLock]", self._hold(name, timeout, limit, cancel_tasks))
 
-    def try_hold(self, name: str, *, limit: int = 1) -> AbstractAsyncContextManager[HeldLock | None]:
+    def try_hold(
+        self, name: str, *, limit: int = 1, cancel_tasks: bool = False
+    ) -> AbstractAsyncContextManager[HeldLock | None]:
         """Hold a lock if it is free, and give None otherwise. The rest is as for :meth:`hold`."""
-        return self._hold(name, 0, limit, optional=True)
+        return self._hold(name, 0, limit, cancel_tasks, optional=True)
 
     def hold_blocking(
         self, name: str, *, timeout: Duration | None = None, limit: int = 1
@@ -88,23 +94,31 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
 
     @asynccontextmanager
     async def _hold(
-        self, name: str, longest: Duration | None, limit: int, *, optional: bool = False
+        self, name: str, longest: Duration | None, limit: int, cancel_tasks: bool, *, optional: bool = False
     ) -> AsyncIterator[HeldLock | None]:
-        loop, changed, guard = asyncio.get_running_loop(), Wakeup(), Guard()
+        require_bool("cancel_tasks", cancel_tasks)
+        loop, changed, body = asyncio.get_running_loop(), Wakeup(), None
+        intercept_steps(loop)  # now, so that the loop has been tried when the grant arrives
         if (mailbox := self._mailbox) is None or mailbox.loop is not loop:
             mailbox = self._mailbox = Mailbox(loop)
 
         def notice() -> None:
             changed.fire()
-            guard.check()
+            if body is not None:
+                body.check()
 
         claim = self._service.claim(name, longest, limit, lambda: mailbox.post(notice))
         claims = self._service.claims
         try:
             claims.add(claim)
             await changed.until(lambda: claim.verdict, clock() + claim.timeout)
-            with claims.use(claim, optional=optional) as held, guard.cancelling(held):
-                yield held
+            with claims.use(claim, optional=optional) as held:
+                if held is None:
+                    yield None
+                else:
+                    async with (body := Body(self._service, claim, held, cancel_tasks=cancel_tasks)):
+                        yield held
         finally:
+            body = None  # the claim refers to this variable, which would make a cycle
             seconds = claims.release(claim)
             await changed.until(lambda: claim.is_confirmed, clock() + seconds)

@@ -82,6 +82,7 @@ class Claim:
     is_sent: bool = False
     verdict: HeldLock | RapidError | None = None
     must_stop: bool = False
+    has_overrun: bool = False
     is_confirmed: bool = False
     """Whether the grantor knows of the release."""
 
@@ -108,6 +109,7 @@ class Claims:
         self._view: View | None = None
         self._renewal: LeaseRenewed | None = None
         self._lapse: asyncio.TimerHandle | None = None
+        self._deadline: asyncio.TimerHandle | None = None
         self._news: dict[int, Claim] = {}
         self._unconfirmed: list[Claim] = []
         self.all: dict[int, Claim] = {}
@@ -147,11 +149,18 @@ class Claims:
                 yield held
             finally:
                 if not (held.valid or self._client.closed):
-                    self._client.member.count("exclusive_overruns")
-                    log.report(logging.ERROR, "a lock was held after its lease had ended", item=claim.name)
+                    self.report_overrun(claim)
         if held.stop.is_set():  # before the body, or the body has ignored it
             cause = self.end or "this member's lease was not renewed"
             raise LeaseLost(f"the lock {claim.name!r} is lost: {cause}")
+
+    def report_overrun(self, claim: Claim) -> None:
+        """Report once that a body has gone on without the lease."""
+        with self._lock:
+            is_new, claim.has_overrun = not claim.has_overrun, True
+        if is_new:
+            self._client.member.count("exclusive_overruns")
+            log.report(logging.ERROR, "a lock was held after its lease had ended", item=claim.name)
 
     def release(self, claim: Claim) -> float:
         """Give a lock up, or withdraw the request for it. Return the seconds to wait for the confirmation."""
@@ -174,6 +183,7 @@ class Claims:
             for claim in tuple(self.all.values()):
                 claim.verdict = claim.verdict or StateError(self.end)
                 claim.interrupt()
+        self._find_overruns()
         self.changed.fire()
 
     def list_held(self) -> list[Claim]:
@@ -278,3 +288,19 @@ class Claims:
         if count := len(lost):
             self._client.member.count("locks_lost", count)
             log.warning("held locks are lost with the lease", count=count, item=lost[0].name)
+            self._find_overruns()
+
+    def _find_overruns(self) -> None:
+        """Report the bodies that outlast the lease. It runs here, because they may never end or yield."""
+        if self._deadline is not None:
+            self._deadline.cancel()
+        waits = []
+        for claim in self.list_held():
+            if claim.held is None or not claim.must_stop or claim.has_overrun or self._client.closed:
+                continue
+            if left := claim.held.remaining:
+                waits.append(left)
+            elif claim.number in self.all:  # not released just now
+                self.report_overrun(claim)
+        if waits:
+            self._deadline = self._library.loop.call_later(max(min(waits), 0.001), self._find_overruns)

@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import Context
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from rapid.arguments import require_whole
 from rapid.durations import Duration, to_seconds
@@ -26,6 +26,7 @@ from rapid.runtime.no_loop import require_no_loop
 from rapid.views.lock_status import LockStatus
 from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap
 from rapid.views.work_status import SAMPLE, WorkStatus
+from rapid.work.reporter import report_stray
 from rapid.work.singleton import singleton
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ class Service:
     """One block. To its member it is a block without an offer: it keeps the lease, and owns no item."""
 
     offer = None
-    _is_entered = False
+    _is_entered = _has_strays = False
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         self.cluster, self._name = cluster, _check_name(name, 100)
@@ -96,6 +97,13 @@ class Service:
             if self.cluster._is_mine:  # a forked child holds nothing
                 changed.clear()
                 changed.wait(self.claims.release(claim))
+
+    def report_stray(self, claim: Claim, task: asyncio.Task[Any], created_at: str) -> None:
+        """Count a task that goes on after its lock was lost, and warn of the block's first one."""
+        self.cluster.lease_client.member.count("exclusive_stray_tasks")
+        if not self._has_strays:
+            self._has_strays = True
+            report_stray(f"locks {self._name!r}", claim.name, task, created_at)
 
     def retire(self) -> Future[None]:
         """Begin to end. The future is done when all holders have stopped."""

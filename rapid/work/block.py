@@ -14,6 +14,7 @@ from rapid.views.hashing import Key
 from rapid.work.assignment import Assignment, Table, fingerprint
 from rapid.work.calls import call_owner, call_service, check_bytes
 from rapid.work.origin import create_call_context
+from rapid.work.steps import unguarded
 from rapid.work.supervisor import Supervisor
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ def read_lease(cluster: Host) -> float:
         raise SettingsError(
             "cluster",
             "the simulator runs only the protocol, not shards or singletons; test them with "
-            "rapid.testing.Network",
+            "rapid.testing.VirtualNetwork",
         )
     if not hasattr(type(cluster), "lease_client"):
         raise SettingsError(
@@ -67,7 +68,7 @@ class Block(Generic[Key]):
             raise StateError("this block can be entered once; make a new one")
         client = self._cluster.lease_client
         offer = self._create_offer(client)
-        with client.member.environment.entered():
+        with client.member.environment.entered(), unguarded():
             supervisor = Supervisor(client, self._job, self._assignment, offer)
             supervisor.enter()
         self._supervisor = supervisor

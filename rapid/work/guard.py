@@ -1,270 +1,384 @@
-"""Checks the lease before each step of exclusive work, and of the tasks that it creates."""
+"""Keeps work from going on without its lease: the functions of shards and singletons, and locks' bodies.
+
+The rule is that **without the lease, a task of the work may only clean up**. A timer cannot enforce it: a
+process that was stopped continues where it was, before any timer. So the lease is checked before each step.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from collections import Counter
-from collections.abc import Callable, Coroutine, Generator
-from contextvars import Context
-from functools import cached_property
-from typing import Any, TypeVar, cast
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
+from typing import Any, Protocol
 
-from rapid.runtime.lease import Lease, current
-
-Result = TypeVar("Result")
-Task = asyncio.Task[Any]
-Factory = Callable[..., Any]
+from rapid.runtime.lease import Lease
+from rapid.work import steps
+from rapid.work.steps import Result, Task, guards
 
 CANCELLATION_TURNS = 8
 """Turns of the event loop in which a cancellation reaches a task from its parent."""
+SHORTEST_PAUSE = 0.001
+LONGEST_PAUSE = 1.0
+"""Seconds between two cancellations of a task that swallows them all. Without a pause it would spin."""
 
 
-class WorkLease(Lease):
-    """The lease on one item."""
-
-    cancels_children: bool
-    """Whether all tasks that the work creates end with the lease, also those that it does not wait for."""
-
-    @cached_property
-    def passing_on(self) -> Counter[int]:
-        """The number of paused tasks at each depth that are about to pass a cancellation on."""
-        return Counter()
-
-    def stop(self, task: Task) -> bool:
-        """Interrupt the work, because a task is due without a lease. Return whether the work had lasted."""
-        raise NotImplementedError
-
-    def unfinished(self) -> list[Task]:
-        """Return the tasks of the work's functions that have not ended yet."""
-        raise NotImplementedError
-
-    def strayed(self, task: Task) -> None:
-        """Take note of a task that goes on without the lease."""
-        raise NotImplementedError
+class Work(Protocol):
+    """The work that a guard watches."""
 
     @property
     def duration(self) -> float:
         """The seconds of a whole lease."""
-        raise NotImplementedError
 
-    def __enter__(self) -> WorkLease:
-        return self  # the block keeps it renewed
+    @property
+    def margin(self) -> float:
+        """The seconds that the work gets to end, when it learns too late that its lease is over."""
 
+    def lapse(self) -> None:
+        """Cancel the work's functions and call :meth:`Guard.stop`, because the lease is over."""
 
-class _Wrapper(Coroutine[Any, Any, Result]):
-    """Stands between a task and its coroutine."""
+    def report_overrun(self) -> None: ...
 
-    def __init__(self, coroutine: Coroutine[Any, Any, Result]) -> None:
-        self._coroutine = coroutine
-
-    def send(self, value: Any = None) -> Any:
-        return self._coroutine.send(value)
-
-    def throw(self, *error: Any) -> Any:
-        return self._coroutine.throw(*error)
-
-    def close(self) -> None:
-        self._coroutine.close()
-
-    def __next__(self) -> Any:
-        return self.send(None)
-
-    def __await__(self) -> Generator[Any, Any, Result]:
-        return self  # it has all methods of a generator
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._coroutine, name)  # for the repr of a task, debuggers and anyio
+    def report_stray(self, task: Task, created_at: str) -> None: ...
 
 
-class _Deferred(_Wrapper[Result]):
-    """Takes no step while its task is being created."""
+@dataclass(eq=False, slots=True)
+class Watch:
+    """What a guard knows of one task."""
 
-    created = False
+    task: Task
+    is_function: bool = False
+    """Whether it runs a function of the work. Any other task may serve the whole process."""
+    must_end: bool = False
+    """Whether it ends with the lease although nobody may wait for it."""
+    parent: Task | None = None
+    created_at: str = "unknown"
+    is_clean_up: bool = False
+    """Whether a clean-up has created it, as for ``asyncio.shield()``."""
+    handled_before: BaseException | None = None
+    requests: int = 0
+    """Its ``cancelling()`` from before the work was stopped."""
+    is_cancelled: bool = False
+    cancellations: int = 0
+    """How often the guard has cancelled it."""
+    has_heard: bool = False
+    """Whether it has taken a step since it was last cancelled."""
+    may_step: bool = False
+    held_step: Callable[[], object] | None = None
+    is_reported: bool = False
 
-    def send(self, value: Any = None) -> Any:
-        return self._coroutine.send(value) if self.created else None
+    @property
+    def is_cleaning_up(self) -> bool:
+        return steps.is_cleaning_up(self.task.get_coro(), self.handled_before)
+
+    @property
+    def steps_in_clean_up(self) -> bool:
+        """The same for a task that is in the middle of a step. Its clean-up may handle errors of its own."""
+        error = sys.exception()
+        is_handling = error is not None and error is not self.handled_before
+        return is_handling and (self.has_heard or steps.is_cancellation(error, self.handled_before))
 
 
-def start_task(
-    loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Result], context: Context | None = None
+class Guard:
+    """Watches the functions that run under one lease, and all tasks that they start.
+
+    Once the lease is over, a function that is not cleaning up is cancelled before each step, and again
+    whenever it swallows that. The steps of other tasks are held until the functions have ended, for one lease
+    at most. A task that the work waits for gets the cancellation meanwhile, and is then treated like a
+    function. Any other one is a *stray*, like the sender of a client library, and goes on.
+
+    Args:
+        lease: The lease. A renewal does not revive a guard that has seen its end.
+        work: Takes the reports.
+        cancel_tasks: Whether to cancel strays.
+
+    Raises:
+        StateError: The running event loop cannot be guarded.
+    """
+
+    def __init__(self, lease: Lease, work: Work, *, cancel_tasks: bool) -> None:
+        self._lease = lease
+        self._work = work
+        self._cancel_tasks = cancel_tasks
+        self._loop = asyncio.get_running_loop()
+        steps.intercept_steps(self._loop)
+        self._watches: dict[Task, Watch] = {}
+        self._functions = 0
+        self.is_over = False
+        """Whether the rule is in force."""
+        self.is_replaced = False
+        """Whether the work starts anew under another guard, so that no renewal counts for this one."""
+        self._is_stopped = self._is_closed = self._is_holding = self._has_overrun = False
+        self._is_active = True
+        self._turns = 0
+        self._deadline: asyncio.TimerHandle | None = None
+        self._hold_limit: asyncio.TimerHandle | None = None
+
+    @property
+    def has_lease(self) -> bool:
+        return not self._is_closed and self._lease.valid
+
+    # for the work
+
+    def enter(self, task: Task) -> Watch:
+        """Guard the present task as a function, until :meth:`leave`."""
+        watch = self._watches[task] = Watch(task, is_function=True, handled_before=sys.exception())
+        self._functions += 1
+        guards.set((*guards.get(), self))
+        self._loop.call_soon(self._check_step)  # the present step has not passed the guard
+        return watch
+
+    def leave(self, watch: Watch) -> None:
+        # not by a token: locks may be released in any order, and a dropped coroutine ends in any context
+        guards.set(tuple(guard for guard in guards.get() if guard is not self))
+        if self._watches.pop(watch.task, None):
+            self._functions -= 1
+        if self._is_holding and not self._loop.is_closed():
+            self._release_soon()
+
+    def cancel(self, watch: Watch) -> None:
+        watch.is_cancelled, watch.has_heard = True, False
+        watch.cancellations += watch.task.cancel()
+
+    def stop(self) -> None:
+        """Take note that the functions were cancelled. They have until the end of the lease."""
+        self._is_stopped = True
+        for watch in self._watches.values():
+            watch.is_cancelled |= watch.is_function
+        if self._deadline is None and self._watches:
+            seconds = self._lease.remaining or self._work.margin
+            self._deadline = self._loop.call_later(seconds, self._check_deadline)
+
+    def end_tasks(self) -> list[Task]:
+        """Cancel the tasks that must end with the work, whose functions have ended, and return them."""
+        tasks = [task for task, watch in self._watches.items() if watch.must_end and not task.done()]
+        if tasks:
+            self.stop()
+            self._enforce()
+        return tasks
+
+    def close(self, *, watch_strays: bool = True) -> None:
+        """End the lease, after all functions have ended."""
+        self._is_closed = self._is_stopped = True
+        self._is_active = watch_strays or self.is_over or self._cancel_tasks
+        if self._deadline is not None:
+            self._deadline.cancel()
+        if self._is_active:
+            self._enforce()
+        else:
+            self._watches.clear()
+
+    def report_overrun(self) -> None:
+        """Report once that the work has gone on without its lease."""
+        if not (self._has_overrun or self.has_lease):
+            self._has_overrun = True
+            self._work.report_overrun()
+
+    # around each step
+
+    def watches(self, task: Task, *, is_being_created: bool) -> bool:
+        if not self._is_active or task.get_loop() is not self._loop:  # a context may travel to another loop
+            return False
+        if task not in self._watches:
+            creator = asyncio.current_task(self._loop) if is_being_created else None
+            if creator is task:
+                return True  # it has started eagerly, and its creator is about to show it
+            watch = self._watches[task] = Watch(task, must_end=self._cancel_tasks, parent=creator)
+            if is_being_created:
+                watch.created_at = steps.find_creator()
+            if creator is not None and (parent := self._watches.get(creator)) is not None:
+                watch.is_clean_up = parent.is_clean_up or (self._is_stopped and parent.steps_in_clean_up)
+        return True
+
+    def admit(self, task: Task, retry: Callable[[], object]) -> bool:
+        if not self.is_over:
+            if self._lease.valid:
+                return True
+            self._lapse()
+        if not self.watches(task, is_being_created=False):
+            return True
+        watch = self._watches[task]
+        if watch.may_step or (watch.is_clean_up and self._functions):
+            return True
+        if not (watch.is_function or watch.has_heard) and self._is_holding:
+            self._hold(watch, retry)
+            return False
+        if (watch.is_function or watch.has_heard or watch.must_end) and not watch.is_cleaning_up:
+            # asyncio throws the error instead of the step. Timeouts and task groups need a real cancellation
+            self.cancel(watch)
+        return True
+
+    def review(self, task: Task) -> None:
+        if (watch := self._watches.get(task)) is None:
+            return
+        watch.may_step, requests = False, task.cancelling()
+        watch.requests = min(watch.requests, requests) if self._is_stopped else requests
+        was_told, watch.has_heard = watch.has_heard, watch.is_cancelled or requests > watch.requests
+        if task.done():
+            del self._watches[task]
+            self._functions -= watch.is_function
+        if self.is_over:
+            self._review_without_lease(watch, was_told=was_told)
+        else:
+            self._check_step(has_stepped=True)
+
+    def _check_step(self, *, has_stepped: bool = False) -> None:
+        """Report a step that has outlasted the lease."""
+        if (has_stepped or self._functions) and not (self.is_over or self._lease.valid):
+            self.report_overrun()
+            self._lapse()
+
+    # without the lease
+
+    def _review_without_lease(self, watch: Watch, *, was_told: bool) -> None:
+        if self._is_holding:
+            self._release_soon()
+        if not watch.has_heard:
+            if not (watch.is_reported or (watch.is_clean_up and self._functions) or self.has_lease):
+                watch.is_reported = True
+                self._work.report_stray(watch.task, watch.created_at)
+        elif not watch.task.done():
+            self._repeat_if_swallowed(watch)
+        elif not (was_told or watch.task.cancelled()):  # it has finished its job instead of the cancellation
+            self.report_overrun()
+
+    def _lapse(self) -> None:
+        self.is_over = self._is_holding = True
+        self._work.lapse()
+        self._release_soon()
+        self._repeat_all()
+
+    def _enforce(self) -> None:
+        """Put the rule into force, also for the tasks that have no step due."""
+        if not self.is_over:
+            self.is_over, self._is_holding = True, bool(self._watches)
+            self._repeat_all()
+        if self._watches:
+            self._release_soon()
+
+    def _check_deadline(self) -> None:
+        left = self._lease.remaining
+        if not (left or self.is_over):
+            self._lapse()
+        elif self.is_replaced:
+            self._enforce()
+        if not left:
+            # one turn later, because a busy loop may not have delivered the cancellation yet
+            self._loop.call_soon(self._check_overrun)
+        elif self._functions or not self.is_over:  # the lease was renewed
+            self._deadline = self._loop.call_later(max(left, SHORTEST_PAUSE), self._check_deadline)
+
+    def _check_overrun(self) -> None:
+        if any(one.is_function or one.must_end for one in self._watches.values() if one.is_cancelled):
+            self.report_overrun()
+
+    def _repeat_all(self) -> None:
+        for watch in tuple(self._watches.values()):
+            self._repeat_if_swallowed(watch)
+
+    def _repeat_if_swallowed(self, watch: Watch) -> None:
+        if not watch.has_heard or watch.task.done() or watch.is_cleaning_up:
+            return
+        self.report_overrun()
+        if (excess := watch.cancellations - CANCELLATION_TURNS) < 0:
+            # at once, because wait_for() of Python 3.11 drops any cancellation that comes with its result
+            self.cancel(watch)
+        else:
+            seconds = min(SHORTEST_PAUSE * 2 ** min(excess, 16), LONGEST_PAUSE)
+            self._loop.call_later(seconds, self._repeat_later, watch, watch.cancellations)
+
+    def _repeat_later(self, watch: Watch, cancellations: int) -> None:
+        is_same = self._watches.get(watch.task) is watch and watch.cancellations == cancellations
+        if is_same and not watch.is_cleaning_up:
+            self.cancel(watch)
+
+    # the tasks that the functions have started
+
+    def _hold(self, watch: Watch, retry: Callable[[], object]) -> None:
+        watch.held_step = retry
+        self._release_soon()
+        if self._hold_limit is None:  # the clean-up of a function may need this task
+            self._hold_limit = self._loop.call_later(self._work.duration, self._end_hold)
+
+    def _release_soon(self) -> None:
+        if not self._turns:
+            self._turns = CANCELLATION_TURNS
+            self._loop.call_soon(self._count_turn)
+
+    def _count_turn(self) -> None:
+        self._turns -= 1
+        if self._turns:
+            self._loop.call_soon(self._count_turn)
+        elif self._release_cancelled():
+            self._release_soon()
+        elif not self._functions:
+            self._end_hold()
+
+    def _release_cancelled(self) -> bool:
+        """Let the cancelled tasks clean up, and return whether there were any.
+
+        Parents go first. A task's own timeout may have cancelled it, and would turn that into an error that
+        the task handles, unless its parent's cancellation has arrived as well.
+        """
+        due = {watch.task: watch for watch in self._watches.values() if self._is_due(watch)}
+        for watch in due.values():
+            if not self._has_ancestor_among(watch, due):
+                if self._is_owed_a_cancellation(watch):
+                    self.cancel(watch)
+                watch.is_cancelled |= watch.must_end
+                self._release(watch)
+        return bool(due)
+
+    def _is_owed_a_cancellation(self, watch: Watch) -> bool:
+        if watch.is_cleaning_up:
+            return False
+        if watch.task.cancelling() <= watch.requests:
+            return True
+        # The one on its way may be its own timeout. While no step is due, a further one would pass on to
+        # what the task awaits, and interrupt the clean-up there.
+        return watch.held_step is not None and (watch.must_end or steps.is_cancelled_by_anyio(watch.task))
+
+    def _is_due(self, watch: Watch) -> bool:
+        if watch.is_function or (watch.is_clean_up and self._functions) or watch.task.done():
+            return False
+        if watch.must_end and not watch.is_cancelled:
+            return True
+        if watch.held_step is None:
+            return False
+        task = watch.task
+        if watch.is_cancelled or task.cancelling() > watch.requests or steps.is_cancelled_by_anyio(task):
+            return True
+        # a function that has not ended may wait for a task that it has cancelled earlier
+        return bool(self._functions and task.cancelling())
+
+    def _has_ancestor_among(self, watch: Watch, tasks: dict[Task, Watch]) -> bool:
+        ancestor: Watch | None = watch
+        while ancestor is not None and ancestor.parent is not None:
+            if ancestor.parent in tasks:
+                return True
+            ancestor = self._watches.get(ancestor.parent)
+        return False
+
+    def _end_hold(self) -> None:
+        self._is_holding = False
+        if self._hold_limit is not None:
+            self._hold_limit.cancel()
+        for watch in self._watches.values():
+            self._release(watch)
+
+    def _release(self, watch: Watch) -> None:
+        if (retry := watch.held_step) is not None:
+            watch.held_step, watch.may_step = None, True
+            retry()
+
+
+def create_guarded_task(
+    coroutine: Coroutine[Any, Any, Result], group: asyncio.TaskGroup | None = None
 ) -> asyncio.Task[Result]:
-    """Create a task of the library. It begins in a later turn of the loop, also under an eager factory."""
-    if loop.get_task_factory() is None:
-        return loop.create_task(coroutine, context=context)
-    deferred = _Deferred(coroutine)
-    task = loop.create_task(deferred, context=context)
-    deferred.created = True
+    """Create a task that ends with the lease of the present context, as all do under ``cancel_tasks``."""
+    guard = guards.get()[-1]
+    assert isinstance(guard, Guard), "the context is that of exclusive work"
+    task = (group or asyncio).create_task(coroutine)
+    if watch := guard._watches.get(task):
+        watch.must_end = True
     return task
-
-
-class Guarded(_Wrapper[Result]):
-    """Runs a coroutine, and cancels its task when the lease has ended before one of its steps.
-
-    A process that was stopped, or whose event loop was blocked, continues where it was. The library's timers
-    have no precedence then, so a cancellation from outside would come too late.
-
-    During each step the loop has a task factory that guards the new tasks too. Between the steps it has its
-    own, so the rest of the program never meets ours.
-    """
-
-    def __init__(self, coroutine: Coroutine[Any, Any, Result], lease: WorkLease, depth: int = 0) -> None:
-        super().__init__(coroutine)
-        self._depth = depth
-        """The number of tasks between the work's function and this one."""
-        self._lease: WorkLease | None = lease
-        """None once the lease has ended: the clean-up may take further steps."""
-
-    def send(self, value: Any = None) -> Any:
-        return self._step(self._coroutine.send, value)
-
-    def throw(self, *error: Any) -> Any:
-        return self._step(self._coroutine.throw, *error)
-
-    def _step(self, resume: Callable[..., Any], *arguments: Any) -> Any:
-        if (lease := self._lease) is None:
-            return resume(*arguments)
-        if not lease.valid and (task := asyncio.current_task()) is not None:
-            self._lease = None
-            return self._step_without_lease(lease, task, resume, arguments)
-        loop = asyncio.get_running_loop()
-        found = loop.get_task_factory()
-        # an eager task takes its first step within its parent's, and finds the parent's factory
-        factory = _create_guarding_factory(getattr(found, "guarded_factory", found), self._depth + 1)
-        loop.set_task_factory(factory)
-        try:
-            return resume(*arguments)
-        finally:
-            if loop.get_task_factory() is factory:
-                loop.set_task_factory(found)
-
-    def _step_without_lease(
-        self, lease: WorkLease, task: Task, resume: Callable[..., Any], arguments: tuple[Any, ...]
-    ) -> Any:
-        if not lease.stop(task):
-            lease.strayed(task)
-            return resume(*arguments)
-        # Yield instead of the step, and asyncio throws the error next. `asyncio.timeout()`, task groups and
-        # locks clean up only after a real cancellation of their task.
-        task.cancel()
-        return None
-
-
-def create_guarded_task(coroutine: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
-    """Create a task that the lease of the present context cancels, although the work has not started it."""
-    lease = current.get()
-    assert isinstance(lease, WorkLease), "the context is that of exclusive work"
-    return asyncio.create_task(Guarded(coroutine, lease))
-
-
-class _Child(Guarded[Result]):
-    """A task that exclusive work has created. Without a lease it pauses, and is not cancelled.
-
-    Whoever waits for the task, such as its task group, passes on the cancellation of the work during that
-    pause. A task that gets none belongs to the process, like the sender of a client, and goes on.
-    """
-
-    _paused: Coroutine[Any, Any, Result] | None = None
-
-    def _step_without_lease(
-        self, lease: WorkLease, task: Task, resume: Callable[..., Any], arguments: tuple[Any, ...]
-    ) -> Any:
-        lease.stop(task)
-        paused, thrown = self._coroutine, arguments if resume == self._coroutine.throw else None
-        self._paused = paused
-        self._coroutine = _continue_after(_pause(lease, task, self._depth), paused, thrown)
-        return self._coroutine.send(None)
-
-    def __getattr__(self, name: str) -> Any:
-        # a warning must name the application's function; anyio cancels only a task that looks started
-        is_own = self._paused is None or name == "cr_suspended"
-        return getattr(self._coroutine if is_own else self._paused, name)
-
-
-async def _pause(lease: WorkLease, task: Task, depth: int) -> asyncio.CancelledError | None:
-    """Wait until the work has ended or has cancelled this task, and return that cancellation."""
-    cancellation = None
-    try:
-        if not task.cancelling() and (functions := lease.unfinished()):
-            # with a limit, because their clean-up may need this task
-            await asyncio.wait(functions, timeout=lease.duration)
-    except asyncio.CancelledError as error:
-        cancellation = error
-    # The task's own timeout may have cancelled it, and would turn that into an error that the task handles.
-    # So the cancellation of its parent, and of each task above that, gets time to arrive as well.
-    turns = 0
-    lease.passing_on[depth] += 1
-    while turns < CANCELLATION_TURNS and lease.unfinished():
-        turns = 0 if any(count and at < depth for at, count in lease.passing_on.items()) else turns + 1
-        try:
-            await asyncio.sleep(0)
-        except asyncio.CancelledError as error:
-            cancellation = error
-    lease.passing_on[depth] -= 1
-    if not (task.cancelling() or lease.valid):
-        lease.strayed(task)
-    return cancellation
-
-
-async def _continue_after(
-    pause: Coroutine[Any, Any, asyncio.CancelledError | None],
-    paused: Coroutine[Any, Any, Result],
-    thrown: tuple[Any, ...] | None,
-) -> Result:
-    """Await the pause, and then go on with a coroutine whose step was due, with an error or without."""
-    try:
-        cancellation = await pause
-    except GeneratorExit:
-        paused.close()
-        raise
-    return await _Resumed(paused, thrown if cancellation is None else (cancellation,))
-
-
-class _Resumed(_Wrapper[Result]):
-    """Goes on with a suspended coroutine, into which it first throws an error, if there is one."""
-
-    def __init__(self, coroutine: Coroutine[Any, Any, Result], error: tuple[Any, ...] | None) -> None:
-        super().__init__(coroutine)
-        self._error = error
-
-    def send(self, value: Any = None) -> Any:
-        error, self._error = self._error, None
-        return self._coroutine.send(value) if error is None else self._coroutine.throw(*error)
-
-
-def _guard(coroutine: Any, context: Context | None, depth: int) -> Any:
-    lease = current.get() if context is None else context.get(current)
-    if (
-        not isinstance(lease, WorkLease)
-        or not asyncio.iscoroutine(coroutine)
-        or isinstance(coroutine, _Wrapper)
-    ):
-        return coroutine
-    return (Guarded if lease.cancels_children else _Child)(coroutine, lease, depth)
-
-
-def _create_guarding_factory(found: Factory | None, depth: int) -> Factory:
-    """Return a task factory that guards the tasks of exclusive work, on top of the loop's own."""
-    factory: Any
-    if sys.version_info >= (3, 12) and (construct := _find_eager_constructor(found)) is not None:
-        # anyio recognises an eager factory by its code, and then calls the constructor to start tasks lazily
-        factory = asyncio.create_eager_task_factory(
-            lambda coro, **options: construct(_guard(coro, options.get("context"), depth), **options)
-        )
-    else:
-
-        def factory(loop: asyncio.AbstractEventLoop, coro: Any, **options: Any) -> Any:
-            coro = _guard(coro, options.get("context"), depth)
-            return asyncio.Task(coro, loop=loop, **options) if found is None else found(loop, coro, **options)
-
-    factory.guarded_factory = found
-    return cast(Factory, factory)
-
-
-def _find_eager_constructor(factory: Any) -> Factory | None:
-    """Return the argument with which ``asyncio.create_eager_task_factory`` has made a factory, if it has."""
-    eager = getattr(asyncio, "eager_task_factory", None)
-    if eager is None or getattr(factory, "__code__", None) is not eager.__code__:
-        return None
-    constructor: Factory = factory.__closure__[0].cell_contents
-    return constructor

@@ -43,6 +43,7 @@ class HandOff(Generic[Key]):
             await asyncio.wait(tasks)
         if term.restored and job.save is not None:
             await self._save(term, job.save)
+        await term.wait_until_finished()
         problem = await self._transfers.send(term)
         if problem is not None and term.saved is not None:
             self._reporter.state_lost(term.item, problem)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from rapid.runtime.clock import clock
 from rapid.runtime.kept_items import ask_kept_items
-from rapid.work.guard import start_task
+from rapid.work.steps import start_task
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Member

@@ -6,6 +6,7 @@ import asyncio
 import inspect
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import copy_context
 from typing import Any
 
@@ -88,17 +89,17 @@ class OnThread:
         # the arguments before the token name the item
         name = " ".join(["rapid work", *map(str, arguments[:-1] if self._stops else ())])
         threading.Thread(target=copy_context().run, args=(work,), name=name, daemon=True).start()
-        end: BaseException | None = None
-        while not ended.done():
-            try:
-                await asyncio.wait([ended])
-            except (asyncio.CancelledError, LeaseLost) as error:
-                end = end or error
-                stop.set()
+        try:
+            await asyncio.wait([ended])
+        except asyncio.CancelledError:
+            stop.set()
+            while not ended.done():  # a thread cannot be cancelled, so its end is the clean-up
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([ended])
+            if not failures:
+                raise
         if failures:
             raise failures[0]
-        if end is not None:
-            raise end
         if stop.is_set():
             raise LeaseLost("the function has ended because its lease had")
         if inspect.iscoroutine(result := results[0]):  # as of a lambda, which the constructor cannot tell

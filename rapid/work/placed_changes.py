@@ -15,8 +15,8 @@ from rapid.runtime.feed import BUFFER, Changes
 from rapid.views.hashing import Key
 from rapid.views.view import Change, Evicted, OtherClusterFound, RejoinFailed, View, ViewChange, ViewGap
 from rapid.work.assignment import Table
-from rapid.work.guard import start_task
 from rapid.work.job import Job, retry_pause
+from rapid.work.steps import start_task
 
 if TYPE_CHECKING:
     from rapid.work.reporter import Reporter

@@ -184,17 +184,11 @@ class Reporter:
                 grace=job.grace,
             )
 
-    def strayed(self, item: object, task: asyncio.Task[Any]) -> None:
+    def strayed(self, item: object, task: asyncio.Task[Any], created_at: str) -> None:
         self._member.count("exclusive_stray_tasks")
         if not self._strayed:
             self._strayed = True
-            log.report(
-                WARNING,
-                "a task outlives the exclusive work that created it, and runs without a lease",
-                block=self._name,
-                item=str(item),
-                task=repr(task),
-            )
+            report_stray(self._name, item, task, created_at)
 
     def _is_first(self, reason: str) -> bool:
         """Return whether a reason is new since the last check."""
@@ -296,6 +290,19 @@ class Reporter:
         """Count a check, and return whether the problem has just outlasted the grace."""
         checks = self._lasting[problem] = self._lasting.get(problem, 0) + 1 if present else 0
         return checks == round(grace * CHECK_INTERVAL / self._interval)
+
+
+def report_stray(block: str, item: object, task: asyncio.Task[Any], created_at: str) -> None:
+    """Warn of a task that has taken a step without the lease of the work that started it."""
+    log.report(
+        WARNING,
+        "a task outlives the exclusive work that created it, and runs without a lease",
+        block=block,
+        item=str(item),
+        task=repr(task),
+        created_at=created_at,
+        remedy="await the task, or pass cancel_tasks=True; a task of the whole process may go on",
+    )
 
 
 def _find_problems(block: BlockState[Any], view: View) -> tuple[str, str, str]:

@@ -27,6 +27,7 @@ from rapid.work.schedule_options import create_ticks, read_duration, warn_of_fla
 from rapid.work.schedule_peers import CLOCK_TOLERANCE, Answer, CheckedClock, Entered
 from rapid.work.schedule_record import PREFIX, VERSION, Missed, Progress, adopt, find_era, find_missed, merge
 from rapid.work.schedule_singleton import ScheduleSingleton
+from rapid.work.steps import start_task
 from rapid.work.ticks import SECOND, to_datetime
 
 if TYPE_CHECKING:
@@ -77,6 +78,8 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         where: Only members for which this holds run the job.
         handoff_timeout: How long a running job gets to finish when the schedule moves or the block ends.
             It is cancelled afterwards.
+        cancel_tasks: Whether the tasks that jobs have started, and did not wait for, are cancelled when this
+            member's lease lapses or the schedule moves. By default they go on, and are reported.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -99,6 +102,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         role: str | None = None,
         where: Callable[[Member], bool] | None = None,
         handoff_timeout: Duration = 10.0,
+        cancel_tasks: bool = False,
     ) -> None:
         require_callable("job", job, "an async function of a tick and a fencing token")
         require_bool("at_least_once", at_least_once)
@@ -115,6 +119,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             exclusive=True,
             drain=self._drain,
             handoff_timeout=to_seconds("handoff_timeout", handoff_timeout),
+            cancel_tasks=cancel_tasks,
         )
         self._ticks, self._zone = create_ticks(
             self._name, every, cron, timezone, 2 * cluster.settings.batch_max_delay
@@ -160,7 +165,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         with self._member.environment.entered():
             await self._singleton.__aenter__()
             self._schedules.add(self)
-            self._watcher = asyncio.create_task(self._watch())
+            self._watcher = start_task(asyncio.get_running_loop(), self._watch())
         self._warn_of_older_members()
         return self
 

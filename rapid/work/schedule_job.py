@@ -18,6 +18,7 @@ from rapid.runtime.clock import clock
 from rapid.runtime.contained import is_own_end
 from rapid.runtime.lease import current
 from rapid.views.token import FencingToken
+from rapid.work.guard import create_guarded_task
 from rapid.work.on_thread import OnThread
 from rapid.work.ticks import to_datetime
 
@@ -69,7 +70,7 @@ class ScheduledJob:
         timer = None
         try:
             async with asyncio.TaskGroup() as group:
-                task = group.create_task(self._call(tick, claim, token))
+                task = create_guarded_task(self._call(tick, claim, token), group)
                 if self._timeout is not None:
                     timer = asyncio.get_running_loop().call_later(self._timeout, self._time_out, task)
                 try:
@@ -115,9 +116,9 @@ class ScheduledJob:
             is_cancelled = isinstance(error, asyncio.CancelledError)
             if is_cancelled and self._is_timed_out:
                 self._report_timeout(tick, error)
-            elif isinstance(error, LeaseLost) or (
-                is_cancelled and (self._is_cut or not (lease and lease.valid))
-            ):
+            elif is_cancelled and (self._is_cut or not (lease and lease.valid)):
+                raise
+            elif isinstance(error, LeaseLost):
                 return
             else:
                 self._report_failure(tick, error)

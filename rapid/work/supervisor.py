@@ -30,13 +30,13 @@ from rapid.views.view import (
 )
 from rapid.views.work_status import SAMPLE, WorkStatus
 from rapid.work.assignment import Assignment, item_id
-from rapid.work.guard import start_task
 from rapid.work.handlers import Handlers
 from rapid.work.handoff import HandOff
 from rapid.work.holders import Holders
 from rapid.work.placed_changes import Place, PlacedChanges
 from rapid.work.reporter import Reporter
 from rapid.work.state import END_BEFORE, BlockState
+from rapid.work.steps import intercept_steps, start_task
 from rapid.work.term import Term
 from rapid.work.transfer import Reply, Transfers
 
@@ -95,6 +95,8 @@ class Supervisor(Generic[Key]):
     def enter(self) -> None:
         """Announce the offer and begin to follow the views."""
         state, client, assignment = self.state, self._client, self._assignment
+        if self.offer is not None:
+            intercept_steps(state.loop)  # now, so that the loop has been tried when the work begins
         handlers = Handlers(state, self._reporter, self._terms, self._last_ending)
         self._services = [self._transfers.serve(), handlers.serve()]
         self._changes: Changes | PlacedChanges[Key] = client.changes()
@@ -318,7 +320,7 @@ class Supervisor(Generic[Key]):
     async def _end_at_once(self, terms: list[Term[Key]]) -> None:
         await _stop(terms)
         for term in terms:
-            if term.unfinished():
+            if term.finish():
                 self._spawn(self._close_when_done(term))
             else:
                 self._close(term)
@@ -334,8 +336,7 @@ class Supervisor(Generic[Key]):
         await self._close_when_done(term)
 
     async def _close_when_done(self, term: Term[Key]) -> None:
-        if tasks := term.unfinished():
-            await asyncio.wait(tasks)
+        await term.wait_until_finished()
         self._close(term)
 
     def _close(self, term: Term[Key]) -> None:
@@ -444,13 +445,13 @@ class Supervisor(Generic[Key]):
             # other readers of the changes go on, and the member may leave, even if a function overruns
             self._changes.close()
             self._set_retired()
-        if late := [task for term in self._ending for task in term.unfinished()]:
+        while late := [task for term in self._ending for task in term.finish()]:
             await asyncio.wait(late)
 
     def _give_up_lease(self, _: object = None) -> None:
         """Give up the lease and the offer, as soon as no function runs any more."""
         for term in tuple(self._ending):
-            if late := term.unfinished():
+            if late := term.finish():
                 late[0].add_done_callback(self._give_up_lease)
                 return
             self._close(term)

@@ -7,16 +7,17 @@ import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any, Generic, Self
 
 from rapid.errors import LeaseLost, StateError
 from rapid.runtime.clock import clock
 from rapid.runtime.contained import is_own_end
-from rapid.runtime.lease import current
+from rapid.runtime.lease import Lease, current
 from rapid.views.hashing import Key
-from rapid.work.guard import Guarded, Result, WorkLease, start_task
+from rapid.work.guard import Guard
 from rapid.work.job import MAX_RETRY_FACTOR, retry_pause
 from rapid.work.origin import Origin, find_origin
+from rapid.work.steps import Result, Task, start_task
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
@@ -25,8 +26,6 @@ if TYPE_CHECKING:
     from rapid.views.view import View
     from rapid.work.reporter import Reporter
     from rapid.work.state import BlockState
-
-Task = asyncio.Task[Any]
 
 
 class Term(Generic[Key]):
@@ -76,10 +75,9 @@ class Term(Generic[Key]):
         self.returned = False
         self.failing_until = -inf
         self.closed = False
-        self.ended_in_time = False
-        """Whether all functions had ended before the lease did."""
         self._earlier = earlier
         """The unfinished tasks of the item's previous term on this member."""
+        self._guard: Guard | None = None
         self._overdue: asyncio.TimerHandle | None = None
 
     @property
@@ -98,8 +96,24 @@ class Term(Generic[Key]):
         """Return the tasks that still work on the item, including those of earlier terms."""
         return [task for task in (*self._earlier, *self.tasks) if not task.done()]
 
+    def finish(self) -> list[Task]:
+        """Return the tasks that must end before another member may begin.
+
+        Once the functions have ended, these are their tasks under ``cancel_tasks``, which this cancels.
+        """
+        return self.unfinished() or ([] if self._guard is None else self._guard.end_tasks())
+
+    async def wait_until_finished(self) -> None:
+        """Wait for all that :meth:`finish` returns. Any task that goes on afterwards is a stray."""
+        while tasks := self.finish():
+            await asyncio.wait(tasks)
+        if self._guard is not None:
+            self._guard.close()
+
     def start(self) -> None:
         """Start or resume the work, once earlier functions have ended."""
+        if self._guard is not None:
+            self._guard.is_replaced, self._guard = True, None
         self.started, self.token = True, self.block.token
         self.spawn(self._work(self.unfinished()))
 
@@ -114,14 +128,27 @@ class Term(Generic[Key]):
         self, function: Callable[..., Awaitable[Result]], *arguments: object, origin: Origin | None = None
     ) -> Result:
         """Call a function of the application with the item, under the lease. A handler has an ``origin``."""
-        call = _invoke(function, self.item, *arguments)
         if not self.block.job.exclusive:
-            return await call
+            return await _invoke(function, self.item, *arguments)
         current.set(self.lease)
         find_origin.set(self._find_own_origin if origin is None else lambda: origin)
+        task = asyncio.current_task()
+        assert task is not None, "each function has a task"
+        if self._guard is None or self._guard.is_over:
+            self._guard = Guard(self.lease, self, cancel_tasks=self.block.job.cancel_tasks)
+        guard = self._guard
+        watch = guard.enter(task)
         try:
-            return await Guarded(call, self.lease)
+            if not self.lease.valid:
+                await asyncio.sleep(0)  # the guard cancels the next step
+            result = await _invoke(function, self.item, *arguments)
+            if not self.lease.valid:
+                guard.report_overrun()
+                if origin is not None:  # a response would vouch for state that the next owner lacks
+                    raise LeaseLost("the lease has ended before the handler did")
+            return result
         finally:
+            guard.leave(watch)
             origin = None  # no move waits for the tasks that the handler has left behind
 
     def lose(self, loss: Loss) -> None:
@@ -145,18 +172,19 @@ class Term(Generic[Key]):
         """Cancel all functions, and return the seconds that they have to end."""
         self.started = self.serving = False
         block = self.block
-        grace = block.job.grace
-        if block.job.exclusive:
-            # after a long stop of the process, each function ends with the next step that it would take
-            grace = self.lease.remaining or block.margin
         for task in [task for task, cancelled in self.tasks.items() if not cancelled]:
             self.tasks[task] = True
             task.cancel()
+        if block.job.exclusive:
+            if self._guard is not None:
+                self._guard.stop()
+            # after a long stop of the process, each function ends with the next step that it would take
+            return self.lease.remaining or block.margin
         if self.tasks and self._overdue is None:
             # one turn later, because a busy loop may not have delivered the cancellation yet
-            check = partial(block.loop.call_soon, self._report_overrun, tuple(self.tasks))
-            self._overdue = block.loop.call_later(grace, check)
-        return grace
+            check = partial(block.loop.call_soon, self._check_grace, tuple(self.tasks))
+            self._overdue = block.loop.call_later(block.job.grace, check)
+        return block.job.grace
 
     def lapse(self) -> None:
         """Interrupt the work because its lease is ending. The next renewal resumes the term."""
@@ -166,13 +194,32 @@ class Term(Generic[Key]):
 
     def close(self) -> None:
         """End the lease, after all functions have ended. Threads that they left behind see that."""
-        self.ended_in_time, self.closed = self.lease.valid, True
+        self.closed = True
+        if self._guard is not None:
+            self._guard.close()
         if self._overdue is not None:
             self._overdue.cancel()
 
-    def _report_overrun(self, tasks: tuple[Task, ...]) -> None:
+    # for the guard
+
+    @property
+    def duration(self) -> float:
+        return self.block.ownership.duration
+
+    @property
+    def margin(self) -> float:
+        return self.block.margin
+
+    def report_overrun(self) -> None:
+        self.reporter.overran(self.item)
+
+    def report_stray(self, task: Task, created_at: str) -> None:
+        self.reporter.strayed(self.item, task, created_at)
+
+    def _check_grace(self, tasks: tuple[Task, ...]) -> None:
+        """Report a singleton without a lease, and so without a guard, that outlasts its grace."""
         if any(not task.done() for task in tasks):
-            self.reporter.overran(self.item)
+            self.report_overrun()
         self._overdue = None
 
     async def _work(self, earlier: list[Task]) -> None:
@@ -248,36 +295,19 @@ async def _invoke(function: Callable[..., Awaitable[Result]], *arguments: object
     return await result
 
 
-class _TermLease(WorkLease):
+class _TermLease(Lease):
     """The lease that ``cluster.lease`` gives to the functions of a term."""
 
     def __init__(self, term: Term[Any]) -> None:
         super().__init__(term.lease_end, term.block.client)
         self._term = term
-        self.cancels_children = term.block.job.cancel_tasks
 
     @property
     def token(self) -> FencingToken:
         return self._term.token
 
-    @property
-    def duration(self) -> float:
-        return self._term.block.ownership.duration
-
-    def stop(self, task: Task) -> bool:
-        term = self._term
-        if term.ended_in_time:
-            return False
-        if task in term.tasks:
-            term.tasks[task] = True
-        term.lapse()
-        return True
-
-    def unfinished(self) -> list[Task]:
-        return [task for task in self._term.tasks if not task.done()]
-
-    def strayed(self, task: Task) -> None:
-        self._term.reporter.strayed(self._term.item, task)
+    def __enter__(self) -> Self:
+        return self  # the block keeps it renewed
 
     async def _wait_for_change(self) -> None:
         await self._term.block.changed.wait()

@@ -10,7 +10,7 @@ import pytest
 
 import rapid
 from rapid.locking import claims, grantor, table
-from rapid.locking.guard import Guard
+from rapid.work.guard import Guard
 from rapid.testing import VirtualNetwork
 from rapid.work.supervisor import Supervisor
 from tests.locking.stage import Stage
@@ -127,9 +127,10 @@ async def an_evicted_holder_returns_with_its_node_id(stage, patch):
         with pytest.raises(rapid.LeaseLost):  # noqa: PT012 - raised at the exit
             async with stage.blocks[b].hold("x") as held:
                 seen.append(held)
-                with pytest.raises(asyncio.CancelledError):
+                try:
                     await asyncio.Event().wait()
-                await asyncio.sleep(60)
+                finally:
+                    await asyncio.sleep(60)
 
     stubborn = stage.network.spawn(b, ignore_the_loss())
     await stage.network.until(lambda: seen)
@@ -386,9 +387,9 @@ RULES = {
     "session-return": (a_grant_arrives_after_a_removal_and_a_return, 2, TWO,
         plant(Claims, "follow", answer_any_session)),
     "stop-step": (the_host_of_a_holder_sleeps, 2, TWO,
-        plant(Guard, "_precede_step", lambda _: lambda *_: None)),
+        plant(Guard, "admit", lambda _: lambda *_: True)),
     "stop-suspended": (a_holder_is_suspended, 2, TWO,
-        plant(Guard, "_precede_step", lambda _: lambda *_: None)),
+        plant(Guard, "admit", lambda _: lambda *_: True)),
     "stop-timer": (a_body_waits_while_its_lease_ends, 2, "not cancelled in time",
         plant(Claims, "_interrupt", lambda _: lambda self: None)),
     "absence": (a_block_ends_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),

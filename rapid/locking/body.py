@@ -1,0 +1,78 @@
+"""Runs the body of an ``async with`` on a lock under the guard of exclusive work."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from rapid.work.guard import Guard, Watch
+from rapid.work.state import END_BEFORE
+
+if TYPE_CHECKING:
+    from rapid.locking.claims import Claim, HeldLock
+    from rapid.locking.service import Service
+    from rapid.work.steps import Task
+
+
+class Body:
+    """Cancels the present task when its lock is about to be lost.
+
+    The task is the application's and lives on, so the exit takes the cancellations back, as a timeout does.
+    """
+
+    def __init__(self, service: Service, claim: Claim, held: HeldLock, *, cancel_tasks: bool) -> None:
+        self._service = service
+        self._claim = claim
+        self._held = held
+        self._cancel_tasks = cancel_tasks
+        self._running: tuple[Guard, Watch] | None = None
+
+    async def __aenter__(self) -> None:
+        task = asyncio.current_task()
+        assert task is not None, "the wait for the lock has needed a task"
+        guard = Guard(self._held, self, cancel_tasks=self._cancel_tasks)
+        self._running, self._others = (guard, guard.enter(task)), task.cancelling()
+
+    async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> bool:
+        """Swallow the guard's cancellations, unless the task has others too."""
+        assert self._running is not None, "it was entered"
+        (guard, watch), self._running = self._running, None
+        guard.leave(watch)
+        for _ in range(min(watch.cancellations, watch.task.cancelling() - self._others)):
+            watch.task.uncancel()
+        try:
+            while kind is not GeneratorExit and (tasks := guard.end_tasks()):
+                await asyncio.wait(tasks)
+        finally:
+            # many bodies start a task that needs no lock, so only a lost lock has strays
+            guard.close(watch_strays=self._held.stop.is_set())
+        is_cancelled = kind is not None and issubclass(kind, asyncio.CancelledError)
+        return is_cancelled and watch.is_cancelled and watch.task.cancelling() <= self._others
+
+    def check(self) -> None:
+        """Cancel the body if it must stop."""
+        if self._running is not None and self._held.stop.is_set():
+            guard, watch = self._running
+            if not watch.is_cancelled:
+                guard.cancel(watch)
+                guard.stop()
+
+    # for the guard
+
+    @property
+    def duration(self) -> float:
+        return self._service.cluster.settings.lease
+
+    @property
+    def margin(self) -> float:
+        return END_BEFORE * self.duration
+
+    def lapse(self) -> None:
+        self._held.stop.set()  # it stays set after a renewal
+        self.check()
+
+    def report_overrun(self) -> None:
+        self._service.claims.report_overrun(self._claim)
+
+    def report_stray(self, task: Task, created_at: str) -> None:
+        self._service.report_stray(self._claim, task, created_at)

@@ -1,0 +1,308 @@
+"""Lets a guard look at a task before and after each of its steps, whoever has created the task.
+
+asyncio schedules every step with ``loop.call_soon(step, context=...)``, and a task inherits its context from
+its creator, also through callbacks. So the loop gets a ``call_soon`` that looks for guards in that context.
+The task factory and the coroutines stay as they are, and other callbacks cost one look-up.
+
+This module holds all that the guards assume of asyncio and anyio beyond their documentation.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import sys
+from collections.abc import Callable, Coroutine, Generator, Iterator
+from contextlib import contextmanager
+from contextvars import Context, ContextVar, copy_context
+from functools import cache, partial
+from logging import WARNING
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any, Protocol, TypeVar
+
+from rapid.errors import LeaseLost, StateError
+from rapid.log import log
+
+Result = TypeVar("Result")
+Task = asyncio.Task[Any]
+
+_AWAITED = {CoroutineType: "cr_await", GeneratorType: "gi_yieldfrom", AsyncGeneratorType: "ag_await"}
+_PLUMBING = ("asyncio.tasks", "asyncio.taskgroups", "asyncio.base_events", "anyio.", "rapid.testing.engine.")
+"""Modules that create tasks on behalf of their callers."""
+
+
+class StepGuard(Protocol):
+    """Decides on the steps of the tasks that have it in their context."""
+
+    def watches(self, task: Task, *, is_being_created: bool) -> bool:
+        """Take note of a task, and return whether to be asked about its steps."""
+
+    def admit(self, task: Task, retry: Callable[[], object]) -> bool:
+        """Return whether the step runs now. Otherwise the guard must call ``retry`` later."""
+
+    def review(self, task: Task) -> None:
+        """Look at a task whose step has just run."""
+
+    @property
+    def has_lease(self) -> bool: ...
+
+
+guards: ContextVar[tuple[StepGuard, ...]] = ContextVar("guards", default=())
+"""The guards of the present task, the outermost first."""
+
+
+@contextmanager
+def unguarded() -> Iterator[None]:
+    """Keep the tasks and contexts that the library creates in here out of the surrounding work."""
+    token = guards.set(())
+    try:
+        yield
+    finally:
+        guards.reset(token)
+
+
+def start_task(
+    loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Result], context: Context | None = None
+) -> asyncio.Task[Result]:
+    """Create a task of the library. It begins in a later turn of the loop, also under an eager factory."""
+    if context is None:
+        with unguarded():
+            context = copy_context()
+    return _create_lazily(loop, loop.create_task, coroutine, context=context)
+
+
+def intercept_steps(loop: asyncio.AbstractEventLoop) -> None:
+    """Have the steps on a loop pass their guards from now on.
+
+    Raises:
+        StateError: This interpreter or loop was found to run tasks differently, so no guard would work.
+    """
+    if (gate := vars(loop).get("_rapid_gate")) is None:
+        gate = vars(loop)["_rapid_gate"] = _Gate(loop)
+    if gate.problem:
+        raise StateError(
+            f"exclusive work cannot be guarded on {type(loop).__name__} of Python {sys.version.split()[0]}: "
+            f"{gate.problem}; use CPython with asyncio's event loop or uvloop"
+        )
+
+
+class _Gate:
+    """Replaces ``call_soon`` and ``create_task`` of one loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._call_soon, self._create_task = loop.call_soon, loop.create_task
+        vars(loop).update(call_soon=self.call_soon, create_task=self.create_task)
+        self.problem = ""
+        probe, context = _Probe(), copy_context()
+        context.run(guards.set, (probe,))
+        self._probing = start_task(loop, self._check(probe), context)
+
+    def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> Any:
+        if context is not None and (found := context.get(guards)):
+            task: Any = getattr(callback, "__self__", None)
+            # the methods that take a step are hidden, unlike `task.cancel`
+            if hasattr(task, "uncancel") and not hasattr(task, getattr(callback, "__name__", "")):
+                # only a wake-up has an argument: the future that was awaited
+                watching = [guard for guard in found if guard.watches(task, is_being_created=not args)]
+                if watching:
+                    callback = _Step(task, callback, context, watching)
+        return self._call_soon(callback, *args, context=context)
+
+    def create_task(self, coro: Any, **options: Any) -> Task:
+        """Show the guards a task that starts eagerly, because its first step passes no ``call_soon``."""
+        context = options.get("context")
+        found = guards.get() if context is None else context.get(guards)
+        if not found or (self._loop.get_task_factory() is None and not options.get("eager_start")):
+            return self._create_task(coro, **options)
+        if not asyncio.iscoroutine(coro) or all(guard.has_lease for guard in found):
+            task: Task = self._create_task(coro, **options)
+        else:
+            task = _create_lazily(self._loop, self._create_task, coro, **options)
+        if not task.done():
+            for guard in found:
+                guard.watches(task, is_being_created=True)
+        return task
+
+    async def _check(self, probe: _Probe) -> None:
+        """Try each assumption once, which takes three turns of the loop."""
+        task, future, before = asyncio.current_task(), self._loop.create_future(), probe.steps
+        assert task is not None, "this is a task"
+        await asyncio.sleep(0)
+        self._loop.call_soon(future.set_result, None)
+        await future
+        if not before or probe.steps != before + 2:
+            self.problem = "its tasks take steps that do not pass loop.call_soon()"
+        elif not _finds_clean_up():
+            self.problem = "a coroutine does not show which exception it handles"
+
+
+class _Step:
+    """One step of a task. Like the step itself, it names the task for asyncio's debug mode."""
+
+    __slots__ = ("__self__", "_callback", "_context", "_guards")
+
+    def __init__(
+        self, task: Task, callback: Callable[..., object], context: Context, guards: list[StepGuard]
+    ) -> None:
+        self.__self__ = task
+        self._callback = callback
+        self._context = context
+        self._guards = guards
+
+    def __call__(self, *args: Any) -> None:
+        task = self.__self__
+        retry = partial(task.get_loop().call_soon, self._callback, *args, context=self._context)
+        for guard in self._guards:
+            if not guard.admit(task, retry):
+                return
+        try:
+            self._callback(*args)
+        finally:
+            for guard in self._guards:
+                guard.review(task)
+
+
+class _Probe:
+    """A guard that counts steps."""
+
+    steps = 0
+    has_lease = True
+
+    def watches(self, task: Task, *, is_being_created: bool) -> bool:
+        return True
+
+    def admit(self, task: Task, retry: Callable[[], object]) -> bool:
+        self.steps += 1
+        return True
+
+    def review(self, task: Task) -> None:
+        pass
+
+
+class _Deferred(Coroutine[Any, Any, Result]):
+    """Takes no step while its task is being created."""
+
+    def __init__(self, coroutine: Coroutine[Any, Any, Result]) -> None:
+        self.coroutine = coroutine
+        self.is_created = False
+
+    def send(self, value: Any = None) -> Any:
+        return self.coroutine.send(value) if self.is_created else None
+
+    def throw(self, *error: Any) -> Any:
+        return self.coroutine.throw(*error)
+
+    def close(self) -> None:
+        self.coroutine.close()
+
+    __next__ = send
+
+    def __await__(self) -> Generator[Any, Any, Result]:
+        return self  # it has all methods of a generator
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.coroutine, name)  # for the repr of a task, debuggers and anyio
+
+
+def _create_lazily(
+    loop: asyncio.AbstractEventLoop,
+    create: Callable[..., asyncio.Task[Result]],
+    coroutine: Coroutine[Any, Any, Result],
+    **options: Any,
+) -> asyncio.Task[Result]:
+    if loop.get_task_factory() is None and not options.get("eager_start"):
+        return create(coroutine, **options)
+    task = create(deferred := _Deferred(coroutine), **options)
+    deferred.is_created = True
+    return task
+
+
+def find_creator() -> str:
+    """Return the file and line of the code that is creating a task."""
+    frame = sys._getframe(2)  # the caller is a guard
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith((__name__, *_PLUMBING)):
+        frame = frame.f_back
+    if frame.f_globals.get("__name__") in ("asyncio.events", "asyncio.runners") or not frame.f_back:
+        return "a callback or a thread"
+    return f"{frame.f_code.co_filename}:{frame.f_lineno}"
+
+
+def is_cancellation(error: object, before: BaseException | None = None) -> bool:
+    """Return whether an error ends exclusive work, or was raised while such an error was handled.
+
+    ``before`` was being handled when the work began, and does not count.
+    """
+    timed_out = False
+    while isinstance(error, BaseException) and error is not before:
+        # a timeout has used up the cancellation that caused it
+        if isinstance(error, LeaseLost) or (isinstance(error, asyncio.CancelledError) and not timed_out):
+            return True
+        if isinstance(error, BaseExceptionGroup) and any(map(is_cancellation, error.exceptions)):
+            return True
+        timed_out, error = isinstance(error, TimeoutError), error.__context__
+    return False
+
+
+def is_cleaning_up(coroutine: object, before: BaseException | None = None) -> bool:
+    """Return whether a suspended coroutine handles a cancellation, in ``finally``, ``except`` or ``with``.
+
+    ``sys.exception()`` answers that only from the inside. The garbage collector gets the same exception as
+    the last thing that a coroutine refers to, after those of any handlers around it.
+    """
+    link: Any = coroutine
+    while link is not None:
+        while isinstance(link, _Deferred):
+            link = link.coroutine
+        referents = gc.get_referents(link)
+        if (awaited := _AWAITED.get(type(link))) is None:  # a wrapper, as that of `__await__` or `anext`
+            inner = next((one for one in referents if type(one) in _AWAITED), None)
+            link = getattr(link, "cr_await", None) if inner is None else inner
+            continue
+        handles_an_error = bool(referents) and isinstance(referents[-1], BaseException)
+        # a task group that is cancelled while it waits keeps the error in a variable, and raises it later
+        is_exit = type(link) is CoroutineType and link.cr_code.co_name == "__aexit__"
+        if (handles_an_error or is_exit) and any(is_cancellation(one, before) for one in referents):
+            return True
+        link = getattr(link, awaited)
+    return False
+
+
+def _finds_clean_up() -> bool:
+    async def swallow() -> None:
+        try:
+            await asyncio.sleep(0)
+        except asyncio.CancelledError:
+            await asyncio.sleep(0)
+        await asyncio.sleep(0)
+
+    coroutine = swallow()
+    steps = [partial(coroutine.send, None), partial(coroutine.throw, asyncio.CancelledError())]
+    found = [step() or is_cleaning_up(coroutine) for step in (*steps, steps[0])]
+    coroutine.close()
+    return found == [False, True, False]
+
+
+def is_cancelled_by_anyio(task: Task) -> bool:
+    """Return whether a task's group is cancelled. anyio leaves the task alone while its step is due."""
+    if (backend := sys.modules.get("anyio._backends._asyncio")) is None:
+        return False
+    try:
+        state = backend._task_states.get(task)
+        scope = None if state is None else state.cancel_scope
+        while scope is not None:
+            if scope.cancel_called and scope._host_task is not task:  # not the task's own timeout
+                return True
+            scope = None if scope.shield else scope._parent_scope
+    except AttributeError as error:
+        _report_unknown_anyio(str(error))
+    return False
+
+
+@cache
+def _report_unknown_anyio(reason: str) -> None:
+    log.report(
+        WARNING,
+        "the task groups of this anyio cannot be guarded: their tasks may take a step without a lease",
+        reason=reason,
+    )
