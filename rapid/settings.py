@@ -107,9 +107,9 @@ class Settings:
     """Seconds that the first seed looks for an existing cluster at the other seeds before it forms one. A
     longer delay makes two clusters less likely and the first start slower."""
     seed_probe_interval: float = 5.0
-    """Seconds between two lookups of the seeds' addresses by a member. While a seed is missing or exclusive
-    work runs, some members look every one or two ``probe_interval`` instead. A member that has joined less
-    than four intervals ago still moves to a cluster that outranks its own."""
+    """Seconds between two lookups of the seeds' addresses by a member. While a seed is missing or a member
+    offers exclusive work, some look every one or two ``probe_interval`` instead. A member that has joined
+    less than four intervals ago still moves to a cluster that outranks its own."""
     leave_timeout: float = 5.0
     """Seconds that a leaving member waits for its singletons to end, and then for the others to agree. A
     longer timeout makes it less likely that they have to detect a failure instead, and delays the end of the

@@ -188,8 +188,7 @@ class Node:
         before = context.seeds
         context.set_seeds(seeds)
         if isinstance(state, Membership):
-            if context.seeds != before:
-                self._parts.search.on_new_seeds(before, now)
+            self._parts.search.on_lookup(before, now)
         elif state.attempt is not None:
             last_members = state.last_members if isinstance(state, Rejoining) else ()
             state.attempt.discovered(rejoin_targets(context, last_members))

@@ -10,8 +10,8 @@ import pytest
 
 import rapid
 from rapid.locking import claims, grantor, table
-from rapid.work.guard import Guard
 from rapid.testing import VirtualNetwork
+from rapid.work.guard import Guard
 from rapid.work.supervisor import Supervisor
 from tests.locking.stage import Stage
 

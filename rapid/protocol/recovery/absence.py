@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from rapid.overlay.agreed_values import GAPS, Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.lease.drift import at_most
 from rapid.protocol.messages import ProbeAck
 from rapid.protocol.recovery.embargo import embargo_time, tolerated_delay
 
@@ -21,7 +22,7 @@ QUESTIONS = 3
 class Absence:
     """Keeps a member out of leases until it has dealt with what another cluster may have done meanwhile.
 
-    A member is absent while it is suspended, has no quorum, or is outranked. Afterwards it waits out the
+    A member is absent while it is suspended, has no quorum, is outranked or idle. Afterwards it waits out the
     other cluster's leases. It also records a *gap* in the agreed values, which tells their readers that the
     other cluster may have had newer ones. ``due`` is the next time to :meth:`wake`.
     """
@@ -38,6 +39,7 @@ class Absence:
         self._withdraw_gap()
         self.due: float = inf
         self._waits_until = -inf
+        self._looks_until = -inf
         self._watches_until = -inf
         self._rival_heard_at = -inf
         self._began: float | None = None
@@ -54,12 +56,23 @@ class Absence:
     def may_grant(self, now: float) -> bool:
         """Return whether this voter has dealt with its last absence."""
         is_absent = self._began is not None or self._context.embargo.is_outranked
-        return not (is_absent or self.awaits_gap or self.due < inf) and now >= self._waits_until
+        is_waiting = now < max(self._waits_until, self._looks_until)
+        return not (is_absent or is_waiting or self.awaits_gap or self.due < inf)
+
+    def begin_look(self, now: float) -> None:
+        """Grant nothing until the seeds were looked up and probed, because this cluster has been idle."""
+        settings = self._context.settings
+        self._looks_until = now + QUESTIONS * settings.probe_timeout
+        self._watches_until = now + embargo_time(settings)
+
+    def end_look(self) -> None:
+        """Stop waiting for the seeds, because all of them are in the view."""
+        self._looks_until = -inf
 
     def on_late_input(self, due: float, now: float) -> None:
         """Handle an input that came after a timer was ``due``: the process may have been suspended."""
         context = self._context
-        if context.gossip is not None and now - due > tolerated_delay(context.settings):
+        if context.gossip is not None and now - due > at_most(tolerated_delay(context.settings)):
             context.stats["suspensions"] += 1
             self._waits_until = now + embargo_time(context.settings)
             self._begin(due)

@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from math import inf
 
-from rapid.overlay.member import Endpoint
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.context import Context
+from rapid.protocol.lease.drift import at_most
+from rapid.protocol.lease.offers import has_offers
 from rapid.protocol.outputs import Discover
 
 SCOUTS = 20
@@ -23,8 +26,9 @@ STRAGGLER_TIME = 86400.0
 class Search:
     """Looks the seeds up, and probes those outside the view. ``due`` is the next time to :meth:`wake`.
 
-    While a seed is missing or exclusive work runs, a scout looks the seeds up within two probe intervals, on
-    which :func:`embargo_time` relies. ``stragglers`` are members of a replaced cluster that may be unaware.
+    While a seed is missing or any member offers exclusive work, a scout looks the seeds up within two probe
+    intervals, on which :func:`embargo_time` relies. An *idle* cluster searches slowly, and so must look once
+    before its first lease. ``stragglers`` are members of a replaced cluster that may be unaware.
     """
 
     def __init__(self, context: Context) -> None:
@@ -37,18 +41,30 @@ class Search:
         self._evicted: dict[Endpoint, float] = {}
         """The seeds that answer as evicted processes of this cluster, and until when that counts."""
         self._looked_up_at = -inf
+        self._is_idle = False
+        self._offered: tuple[Configuration | None, bool] = None, False
+        """A view, and whether it has an offer."""
         self.due = inf
 
     def schedule(self, now: float) -> None:
         """Search sooner if the view, the seeds or the use of leases call for it now."""
         if self._looked_up_at == -inf:
             self._looked_up_at = now  # they were looked up for the start
-        self.due = min(self.due, now + self._pause(self._targets(now)))
+        context, targets = self._context, self._targets(now)
+        was_idle, self._is_idle = self._is_idle, not (context.lease.used or self._has_offers())
+        if was_idle and not self._is_idle and (targets or context.has_discovery):
+            context.absence.begin_look(now)
+            self._search(targets, now, looks_up=True)
+        self.due = min(self.due, now + self._pause(targets))
 
-    def on_new_seeds(self, before: tuple[Endpoint, ...], now: float) -> None:
+    def on_lookup(self, before: tuple[Endpoint, ...], now: float) -> None:
         """Probe the addresses that a lookup has just added."""
-        self._probe([target for target in self._targets(now) if target not in before])
-        self.schedule(now)
+        targets = self._targets(now)
+        if not targets:
+            self._context.absence.end_look()
+        if self._context.seeds != before:
+            self._probe([target for target in targets if target not in before])
+            self.schedule(now)
 
     def on_evicted(self, peer: Endpoint, now: float) -> None:
         """Record that an evicted process has answered. It knows this cluster, and may be overloaded."""
@@ -56,7 +72,7 @@ class Search:
             self._evicted[peer] = now + 2 * self._slow_pause()
 
     def close(self) -> None:
-        self.due = inf
+        self.due, self._is_idle = inf, False
 
     def watch(self, contact: Endpoint, until: float, now: float) -> None:
         """Keep probing a member of a rival, so that each cluster knows how it ranks."""
@@ -81,10 +97,7 @@ class Search:
         if now < self.due:
             return
         context, targets = self._context, self._targets(now)
-        if context.has_discovery and now >= self._looked_up_at + self._lookup_interval:
-            self._looked_up_at = now
-            context.outbox.put(Discover())
-        self._probe(targets)
+        self._search(targets, now, looks_up=now >= self._looked_up_at + self._lookup_interval)
         if now >= self._stragglers_until:
             self.stragglers.clear()
         if self.stragglers and now >= self._straggler_at:
@@ -93,10 +106,22 @@ class Search:
             context.probe_without_position(context.rng.choice(list(self.stragglers)))
         self.due = now + self._pause(targets)
 
+    def _search(self, targets: list[Endpoint], now: float, *, looks_up: bool) -> None:
+        if looks_up and self._context.has_discovery:
+            self._looked_up_at = now
+            self._context.outbox.put(Discover())
+        self._probe(targets)
+
+    def _has_offers(self) -> bool:
+        mine = self._context.configuration
+        if mine is not None and mine is not self._offered[0]:
+            self._offered = mine, any(mine.summarise(_any_offers))
+        return self._offered[1]
+
     @property
     def _lookup_interval(self) -> float:
         settings = self._context.settings
-        return min(settings.probe_interval, settings.seed_probe_interval / 2)
+        return min(at_most(settings.probe_interval), settings.seed_probe_interval / 2)
 
     def _targets(self, now: float) -> list[Endpoint]:
         """Return the addresses to probe. Without a quorum, seeds in the view may have moved on as well."""
@@ -114,15 +139,20 @@ class Search:
             return inf
         settings, index = context.settings, mine.index(context.me)
         is_scout = index is not None and index < SCOUTS
-        is_missing = any(context.lease.used or target not in self._evicted for target in targets)
+        is_missing = any(not self._is_idle or target not in self._evicted for target in targets)
+        interval = at_most(settings.probe_interval)  # also on the slowest clock
         if is_missing and (is_scout or context.me not in mine):
             shared = settings.probe_timeout * max(1.0, mine.size / PROBES_PER_TIMEOUT)
-            return min(shared, settings.probe_interval) * (0.5 + context.rng.random() / 2)
-        if is_scout and context.lease.used:
-            return min(settings.probe_interval * (1 + context.rng.random()), self._slow_pause())
+            return min(shared, interval) * (0.5 + context.rng.random() / 2)
+        if is_scout and not self._is_idle:
+            return min(interval * (1 + context.rng.random()), self._slow_pause())
         return self._slow_pause()
 
     def _slow_pause(self) -> float:
         context = self._context
         size = 1 if context.configuration is None else context.configuration.size
         return context.settings.seed_probe_interval * max(1.0, size / SCOUTS) * (0.5 + context.rng.random())
+
+
+def _any_offers(members: tuple[Member, ...]) -> bool:
+    return any(member.metadata and has_offers(member) for member in members)

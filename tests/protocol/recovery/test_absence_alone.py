@@ -212,11 +212,11 @@ def test_a_voter_grants_nothing_while_outranked_and_records_a_gap_afterwards(vot
 
 
 def test_a_suspended_voter_waits_out_an_embargo_unless_the_others_grant_anyway():
-    voter, late = Voter([ME]), tolerated_delay(LAN)
+    voter, late = Voter([ME]), 0.89 * tolerated_delay(LAN)  # the slowest clock shows a tenth less
     voter.absence.on_late_input(8.0, 8.0 + late)
     assert voter.absence.may_grant(8.0 + late)
-    for _ in range(2):
-        voter.absence.on_late_input(16.0, 20.0)
+    for due in (16.0, 20.0 - 0.91 * tolerated_delay(LAN)):
+        voter.absence.on_late_input(due, 20.0)
     assert voter.context.stats["suspensions"] == 2
     assert [voter.absence.may_grant(20.0 + wait) for wait in (EMBARGO - 0.01, EMBARGO)] == [False, True]
     voter.absence.end_wait()

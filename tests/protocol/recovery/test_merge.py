@@ -321,6 +321,7 @@ def test_a_seed_moves_when_its_lease_has_ended_and_its_joiners_follow() -> None:
     world.run(120.0)
     alone = world.processes_of(seed)[-1]
     world.call(alone, lambda node, now: node.use_lease(True, now))
+    world.run(5.0)
     world.heal()
     assert world.run_until(lambda: alone.node.stats["outranked"] > 0, 30.0)
     world.run(0.1)

@@ -163,7 +163,7 @@ def test_during_an_embargo_a_member_neither_asks_nor_grants_nor_accepts_a_lease(
 def test_a_member_moves_only_after_its_lease_has_ended_and_meanwhile_refers_joiners():
     process = member(1, 9, size=1)
     process.node.use_lease(True, 0.0)
-    run(process, 0.0)
+    run(process, 5.0)
     until = process.events(LeaseRenewed)[-1].until
     request = JoinRequest(at(5), OTHER, 1, LAN.k, LAN.h, LAN.l)
     process.hears(ack(5), until - 0.1)

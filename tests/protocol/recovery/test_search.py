@@ -56,20 +56,48 @@ def assert_gaps(times, shortest, longest):
     assert longest - tenth < max(gaps) <= longest
 
 
-@pytest.mark.parametrize(("size", "longest"), [(2, 0.6), (6, 0.9), (100, 1.0)])
+@pytest.mark.parametrize(("size", "longest"), [(2, 0.6), (6, 0.9), (100, 0.9)])
 def test_scouts_probe_a_missing_seed_within_a_probe_interval(size, longest):
     searcher = Searcher(size, min(size, SCOUTS) - 1, missing=1).run(100.0)
     assert set(searcher.probed()) == {OUTSIDE[0]}
     assert searcher.context.stats["seeds_probed"] == len(searcher.probes)
     assert_gaps([at for at, _, _ in searcher.probes], longest / 2, longest)
-    assert all(1.0 <= later - earlier <= 2.0 for earlier, later in pairwise([0.0, *searcher.lookups]))
+    assert all(0.9 <= later - earlier <= 1.8 for earlier, later in pairwise([0.0, *searcher.lookups]))
     assert len(searcher.lookups) >= 50
 
 
 def test_scouts_with_exclusive_work_look_their_seeds_up_within_two_probe_intervals():
+    """That holds on a clock that is a tenth slow."""
     searcher = Searcher(leases=True).run(300.0)
-    assert_gaps(searcher.lookups, 1.0, 2.0)
+    assert_gaps(searcher.lookups, 0.9, 1.8)
     assert not searcher.probes
+
+
+@pytest.mark.parametrize("place", [0, SCOUTS])
+@pytest.mark.parametrize("missing", [0, 1])
+def test_an_idle_member_looks_once_before_it_grants_a_lease(place, missing):
+    searcher = Searcher(SCOUTS + 1, place, missing, seed_probe_interval=500.0)
+    context, search, waits = searcher.context, searcher.search, 3 * Settings().probe_timeout
+    assert context.absence.may_grant(0.1)
+    context.lease.used = True
+    for _ in range(2):
+        search.schedule(0.1)
+    searcher.collect(0.1)
+    assert (searcher.lookups, searcher.probed()) == ([0.1], OUTSIDE[:missing])
+    assert not context.absence.may_grant(0.1)
+    search.on_lookup(context.seeds, 0.2)
+    assert context.absence.may_grant(0.09 + waits) == (not missing), "a seed outside gets time to answer"
+    assert context.absence.may_grant(0.1 + waits)
+    assert context.absence.on_rival(0.1 + waits), "a cluster that it finds may be working"
+
+
+def test_a_member_without_seeds_or_in_another_cluster_has_nothing_to_look_for():
+    for searcher, moves in ((Searcher(inside=0), False), (Searcher(), True)):
+        if moves:
+            searcher.search.close()
+        searcher.context.lease.used = True
+        searcher.search.schedule(0.1)
+        assert searcher.context.absence.may_grant(0.1)
 
 
 @pytest.mark.parametrize(
@@ -97,7 +125,7 @@ def test_lookups_go_on_after_an_empty_answer(earlier_seeds):
     searcher = Searcher(inside=earlier_seeds, leases=True)
     searcher.context.set_seeds([])
     searcher.search.schedule(0.0)
-    assert_gaps(searcher.run(300.0).lookups, 1.0, 2.0)
+    assert_gaps(searcher.run(300.0).lookups, 0.9, 1.8)
 
 
 def test_without_a_quorum_the_seeds_in_the_view_are_probed_as_well():
@@ -118,7 +146,7 @@ def test_a_new_address_of_a_seed_is_probed_at_once():
     searcher = Searcher(missing=1, seed_probe_interval=50.0)
     before, searcher.context.seeds = searcher.context.seeds, tuple(OUTSIDE[:2])
     searcher.search.close()
-    searcher.search.on_new_seeds(before, 0.0)
+    searcher.search.on_lookup(before, 0.0)
     searcher.collect(0.0)
     assert searcher.probed() == [OUTSIDE[1]]
     assert searcher.search.due <= 0.6
