@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import errno
+import json
 import os
 import shutil
 import signal
@@ -45,12 +46,20 @@ def configure(parser: argparse.ArgumentParser) -> None:
         " when the command cannot start, 1 when the member cannot listen or join, 2 for bad arguments."
     )
     parser.add_argument("--name", required=True, help="the name of the work; members with one name share it")
-    parser.add_argument(
+    shards = parser.add_mutually_exclusive_group()
+    shards.add_argument(
         "--shards",
         type=_parse_shards,
         metavar="N|NAME,...|FIRST-LAST",
         help="run the command once for each shard, named in RAPID_SHARD: 0 to N-1, these names, or"
         " this range",
+    )
+    shards.add_argument(
+        "--exact-shards",
+        dest="shards",
+        type=_parse_exact_shards,
+        metavar="NAME,...",
+        help="the same for names that are only split at commas, so that 1-10,21-30 is two shards",
     )
     parser.add_argument(
         "--grace",
@@ -78,6 +87,10 @@ def _parse_shards(text: str) -> list[str] | int:
         return parse_shards(text, print_warning)
     except ValueError as problem:
         raise argparse.ArgumentTypeError(str(problem)) from None
+
+
+def _parse_exact_shards(text: str) -> list[str] | int:
+    return _parse_shards(json.dumps([name.strip() for name in text.split(",") if name.strip()]))
 
 
 def _parse_grace(text: str) -> float:

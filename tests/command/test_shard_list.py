@@ -1,7 +1,10 @@
 """A list of shards gives the intended names, a warning that shows them, or a refusal with the cause."""
 
+import argparse
+
 import pytest
 
+from rapid.cli import run
 from rapid.command.shard_list import parse_shards
 
 
@@ -56,3 +59,11 @@ def test_a_warning_shows_the_reading_of_other_lists(text, shards):
 def test_a_refusal_names_the_cause(text, cause):
     with pytest.raises(ValueError, match=cause):
         parse_shards(text, lambda _: None)
+
+
+@pytest.mark.parametrize("text", ["1-10,21-30", "0-3", "eu us, 'a'", "{a", "$HOME"])
+def test_exact_shards_are_only_split_at_commas(text, capsys):
+    run.configure(parser := argparse.ArgumentParser())
+    arguments = parser.parse_args(["--name", "job", "--exact-shards", text, "true"])
+    assert arguments.shards == [name.strip() for name in text.split(",")]
+    assert not capsys.readouterr().err
