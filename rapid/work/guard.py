@@ -226,8 +226,8 @@ class Guard:
     def _check_step(self, *, has_stepped: bool = False) -> None:
         """Report a step that has outlasted the lease."""
         if (has_stepped or self._functions) and not (self.is_over or self._lease.valid):
-            self.report_overrun()
             self._lapse()
+            self.report_overrun()
 
     # without the lease
 

@@ -77,8 +77,11 @@ class Net:
             if isinstance(output, Notify):
                 self.events[me].append(output.event)
                 continue
-            if isinstance(output, Discover | Save):
-                continue  # the seeds never move, and no process starts again
+            if isinstance(output, Discover):
+                self.time.after(0.0, self._look_up, node)
+                continue
+            if isinstance(output, Save):
+                continue  # no process starts again
             if isinstance(output, HealthCheckRequest):
                 self.time.after(0.001, self._check, node, output)
                 continue
@@ -104,6 +107,12 @@ class Net:
     def versions(self, node: Node) -> list[int]:
         told = self.events[node.member.endpoint]
         return [event.configuration.version for event in told if isinstance(event, Installed)]
+
+    def _look_up(self, node: Node) -> None:
+        """Tell a member that its seeds have not moved. A joiner goes on with those that it has."""
+        if node.configuration is not None and self.nodes.get(node.member.endpoint) is node:
+            node.discovered(node._context.seeds, self.now)
+            self.settle(node)
 
     def _check(self, node: Node, check: HealthCheckRequest) -> None:
         endpoint, node_id = check.member.endpoint, check.member.node_id
