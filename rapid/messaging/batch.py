@@ -26,6 +26,8 @@ FINAL = 4
 """The member leaves, and no block follows the one that has ended."""
 EARLY = 8
 """A copy that is not confirmed, and so may be lost. It is taken only where it leaves no gap."""
+ALARMS = 16
+"""The sender raises an alarm for a listener that lacks its messages, so only its neighbours need poll it."""
 
 _HEADER = struct.Struct("<QQQQBI")
 
@@ -45,9 +47,13 @@ class Batch(NamedTuple):
     payloads: Sequence[bytes] = ()
 
     def encode(self) -> bytes:
+        return b"".join(self.encode_apart())
+
+    def encode_apart(self) -> tuple[bytes, bytes]:
+        """Return the head and the rest. A single payload is not copied, so listeners share a large one."""
         count = len(self.payloads)
-        lengths = struct.pack(f"<{count}I", *map(len, self.payloads))
-        return b"".join([_HEADER.pack(*self[:5], count), lengths, *self.payloads])
+        head = _HEADER.pack(*self[:5], count) + struct.pack(f"<{count}I", *map(len, self.payloads))
+        return (head, self.payloads[0]) if count == 1 else (b"", b"".join([head, *self.payloads]))
 
     @classmethod
     def decode(cls, data: bytes) -> Batch:

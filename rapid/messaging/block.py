@@ -27,6 +27,7 @@ from rapid.log import log
 from rapid.messaging.exchange import Exchange
 from rapid.messaging.inbox import Inbox
 from rapid.messaging.ledger import Ledger
+from rapid.messaging.watch import Watch
 from rapid.overlay.member import Endpoint, Member, as_endpoint
 from rapid.views.view import Evicted, QuorumLost, ViewChange, ViewGap
 from rapid.work.calls import check_bytes
@@ -147,15 +148,16 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
                 client, service, self._inbox, account, self._spawn, self._report_drop, listens=listens
             )
             stack.callback(client.member.calls.serve(service, self._exchange.answer))
+            watch = Watch(client, alarms := f"alarm:{self._name}", self._exchange, self._inbox)
             if self._handle is not None:
+                stack.callback(client.member.calls.serve(alarms, watch.answer))
                 stack.callback(client.member.calls.serve(f"ask:{self._name}", self._answer))
             stack.callback((changes := self._cluster.changes()).close)
             stack.callback(self._exchange.stop)
-            self._services = stack.pop_all()
+            self._services = stack.pop_all()  # all of them or none: a name may be taken
         self._entered = self._open = True
         self._spawn(self._follow(changes))
-        if listens:
-            self._spawn(self._exchange.watch())
+        self._spawn(watch.run())
         try:
             await self._exchange.greet(GREETING_TIMEOUT)
         except BaseException:
@@ -171,7 +173,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             return
         try:
             await self._exchange.finish(EXIT_TIMEOUT)
-            self._services.close()
+            self._services.close()  # first, so that no new handler starts while those that run may finish
             if running := [*self._inbox.tasks, *self._calls]:
                 await asyncio.wait(running, timeout=EXIT_TIMEOUT)
         finally:
@@ -200,10 +202,16 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             TypeError: The payload is not bytes.
             ValueError: The payload exceeds 64 MiB.
         """
-        self._require_open()
-        if self._client.closed:
-            raise StateError("the member is closed")
+        self._require_running()
         self._exchange.publish(check_bytes("the payload", payload))
+
+    def _send(self, payload: bytes) -> int:
+        """Publish from the block's own loop, for a caller that awaits :meth:`_confirm` with the result."""
+        self._require_running()
+        return self._exchange.send(check_bytes("the payload", payload))
+
+    async def _confirm(self, number: int, seconds: float, *, again: bool = False) -> list[Member]:
+        return await self._exchange.confirm(number, seconds, again=again)
 
     async def flush(self, timeout: Duration | None = 10.0) -> None:  # noqa: ASYNC109 - as in rapid.blocking
         """Wait until each listener has received the messages so far, or is gone. It paces a fast publisher.
@@ -249,8 +257,11 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         )
         if (member if node_id else at) not in self._cluster.view:
             raise NotExecuted(f"the call to {at} was not executed: that member is not in the view")
-        request = (node_id or _ANY_PROCESS) + payload
-        response = await self._client.member.calls.request(at, f"ask:{self._name}", request, timeout)
+        # with the node id, because another process may have taken that address by now
+        head = bytes(node_id or _ANY_PROCESS)
+        response = await self._client.member.calls.request(
+            at, f"ask:{self._name}", payload, timeout, head=head
+        )
         if response[:1] == _RESULT:
             return response[1:]
         raise HandlerError(f"the handler of {self!r} on {at} raised {response[1:].decode(errors='replace')}")
@@ -294,6 +305,11 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         if not self._open:
             raise StateError(f"{self!r} can be used only within its block")
 
+    def _require_running(self) -> None:
+        self._require_open()
+        if self._client.closed:
+            raise StateError("the member is closed")
+
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = self._loop.create_task(coroutine, context=self._context.copy())
         self._tasks[task] = None
@@ -315,7 +331,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
                 match change:
                     case ViewChange(removed=removed):
                         for gone in removed:
-                            if gone.endpoint != self._cluster.endpoint:
+                            is_me = gone.endpoint == self._cluster.endpoint  # Evicted tells of that
+                            if not (is_me or self._exchange.ends_without_loss(gone.member)):
                                 self._inbox.remove(gone)
                     case ViewGap():
                         self._inbox.notify("this member has skipped views")

@@ -2,9 +2,6 @@
 
 Blocks greet each other over the call transport. Offers in the metadata would need a quorum, and would cost a
 view change at each entry and exit.
-
-A sender that cannot reach a listener cannot tell it of a loss either. So each listener polls the quiet
-members of its view, also those without a block, and reports those that do not answer.
 """
 
 from __future__ import annotations
@@ -12,29 +9,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial
-from heapq import nlargest
-from math import inf
 from typing import TYPE_CHECKING, Any
 
 from rapid.errors import CallError, NotExecuted, ServiceAbsent, WireError
-from rapid.messaging.batch import EARLY, LAST, LISTENS, Batch
+from rapid.messaging.batch import ALARMS, EARLY, LAST, LISTENS, Batch
 from rapid.messaging.ledger import LEDGER_SERVICE, Account
+from rapid.messaging.peer import Peer, is_sender
 from rapid.overlay.member import Endpoint, Member
+from rapid.runtime.clock import clock
 from rapid.runtime.environment import environment
 from rapid.transport.mailbox import Mailbox
+from rapid.work.wakeup import Wakeup
 
 if TYPE_CHECKING:
     from rapid.messaging.inbox import Inbox
     from rapid.runtime.lease_client import LeaseClient
 
-TICK = 3.0
-"""Seconds between a listener's looks at its peers. It counts ticks, so its own pauses are no silence."""
-QUIET_TICKS = {True: 2, False: 5}
-"""Ticks after which a quiet peer is polled, by whether it is in the block."""
-POLLS_PER_TICK = 30
-"""The most new polls in a tick, for each of those two kinds."""
-SILENT_TICKS = 3
-"""Ticks of an unanswered poll after which, and again after which, a peer's messages count as missed."""
 TIMEOUT = 6.0
 """Seconds that the answer to a small batch may take."""
 EARLY_MESSAGES, EARLY_BYTES = 64, 2048
@@ -45,34 +35,6 @@ FIRST_PAUSE, LONGEST_PAUSE = 0.02, 1.0
 """Seconds between the attempts to send a batch."""
 SLOWEST_LINK = 100_000
 """Bytes per second that the timeout of a batch allows for."""
-
-
-class Peer:
-    """Another member of the view, and how far its block has got in this one's messages."""
-
-    def __init__(self, member: Member, position: int) -> None:
-        self.member = member
-        self.position = position
-        """The number of the first message that it has not confirmed."""
-        self.copied = position
-        """The number of the first message of which it was sent no early copy."""
-        self.session = 0
-        """The session of its block; 0 until it has answered."""
-        self.present = True
-        """False once it is known not to be in the block. It greets this member when it enters."""
-        self.listens = True
-        self.greeted = False
-        """Whether it has answered, and so knows of this block or has none."""
-        self.finished = False
-        """Whether it has confirmed the last batch."""
-        self.due = True
-        """Whether it needs a batch even when there is no message."""
-        self.quiet = self.unanswered = 0
-        """The ticks since it was last heard, and since it was polled."""
-        self.task: asyncio.Task[None] | None = None
-
-    def mark_heard(self) -> None:
-        self.quiet = self.unanswered = 0
 
 
 class Exchange:
@@ -101,7 +63,8 @@ class Exchange:
         self._inbox = inbox
         self._spawn = spawn
         self._dropped = dropped
-        self._listens = listens
+        self.listens = listens
+        self.raise_alarm: Callable[[bytes], None] = lambda suspect: None
         self._session = environment().random.getrandbits(63) + 1
         self._account = account
         self._backlog = account.backlog
@@ -112,14 +75,49 @@ class Exchange:
         self._scheduled = self._closing = self._stopped = False
         self._releasing = False
         self._confirming: asyncio.TimerHandle | None = None
-        self._waiters: list[asyncio.Future[None]] = []
+        self._changed = Wakeup()
+        self._unaware: set[bytes] = set()
+        """The node ids of the members that have not answered in time, and may publish past this block."""
 
     def publish(self, payload: bytes) -> None:
         """Queue a message for all listeners. Thread-safe."""
         self._backlog.append(payload)
-        if not self._scheduled:
+        if not self._scheduled:  # one wake-up serves a whole burst
             self._scheduled = True
             self._mailbox.post(self._send_all)
+
+    def send(self, payload: bytes) -> int:
+        """Queue a message and send it at once, without an early copy. Return its number."""
+        self.follow_view()  # first, because a new peer begins at the end of the backlog
+        self._backlog.append(payload)
+        self._send_all(early=False)
+        return self._backlog.end - 1
+
+    async def confirm(self, number: int, seconds: float, *, again: bool = False) -> list[Member]:
+        """Wait until the listeners have confirmed a message, and return those that have not.
+
+        A listener costs the whole time once: until it answers again, nobody waits for it, unless ``again``.
+        """
+        await self._until(
+            lambda: all(peer.is_late and not again for peer in self.find_behind(number + 1)), seconds
+        )
+        for peer in (behind := self.find_behind(number + 1)):
+            peer.is_late = True
+        return [peer.member for peer in behind]
+
+    def find_behind(self, end: int | None = None) -> list[Peer]:
+        """Return the listeners that lack messages, of those before this number."""
+        end = self._backlog.end if end is None else end
+        return [peer for peer in self.peers.values() if peer.lacks(end)]
+
+    @property
+    def owes_count(self) -> bool:
+        """Whether a listener has not learned that it lacks messages of an earlier block."""
+        return self._account.owes_count(self._client.view or ())
+
+    def ends_without_loss(self, member: Member) -> bool:
+        """Return whether this listener has confirmed all messages of a member, however that ends."""
+        return is_sender(member) and member.node_id not in self._unaware
 
     def follow_view(self) -> None:
         """Greet the members that are new in the newest view, and give up those that are gone."""
@@ -136,28 +134,18 @@ class Exchange:
                 self.peers[member.endpoint] = former.pop(member.endpoint)
             else:
                 self.peers[member.endpoint] = peer = Peer(member, self._backlog.end)
+                if is_sender(member) and not self.listens:  # two senders have nothing to tell each other
+                    peer.present, peer.greeted = False, True
                 self._start(peer)
         for peer in former.values():
             if peer.task is not None:
                 peer.task.cancel()
         self.wake()
 
-    async def watch(self) -> None:
-        """Poll the quiet peers, and report the silent ones for as long as they are."""
-        while True:
-            await asyncio.sleep(TICK)
-            for peer in self.peers.values():
-                peer.quiet += 1
-                peer.unanswered += bool(peer.unanswered)
-                if peer.unanswered and peer.unanswered % SILENT_TICKS == 0:
-                    self._inbox.suspect(peer.member, "is silent")
-            unpolled = [peer for peer in self.peers.values() if not peer.unanswered]
-            for present, ticks in QUIET_TICKS.items():
-                quiet = [peer for peer in unpolled if peer.present is present and peer.quiet >= ticks]
-                for peer in nlargest(POLLS_PER_TICK, quiet, key=lambda peer: peer.quiet):
-                    peer.due, peer.unanswered = True, 1
-                    self._start(peer)
-            self._inbox.forget_former(self._client.view or ())
+    def poll(self, peer: Peer) -> None:
+        """Send a peer a batch, or ask its ledger, until it answers."""
+        peer.due, peer.unanswered = True, 1
+        self._start(peer)
 
     async def answer(self, sender: Endpoint, request: bytes) -> bytes:
         """Take a batch, and tell its sender where this block's messages for it begin."""
@@ -176,8 +164,9 @@ class Exchange:
     async def greet(self, seconds: float) -> None:
         """Wait until each member has answered, so that its later messages come here."""
         self.follow_view()
-        self._take_own(self._own_position, [])
+        self._take_own(self._own_position, [])  # opens this block's own stream while it may begin anywhere
         await self._until(lambda: all(peer.greeted for peer in self.peers.values()), seconds)
+        self._unaware = {peer.member.node_id for peer in self.peers.values() if not peer.greeted}
 
     async def flush(self, seconds: float) -> bool:
         """Wait until each listener has confirmed the messages so far, and return whether they have."""
@@ -205,23 +194,24 @@ class Exchange:
         self._confirm()  # only cancels its timer
         self.wake()
         end = self._backlog.end
-        for peer in self.peers.values():
-            if peer.present and peer.listens and peer.position < end:
-                self._dropped(peer.member, end - peer.position)
+        for peer in self.find_behind(end):
+            self._dropped(peer.member, end - peer.position)
+            self._account.uninformed[peer.member.endpoint] = None
         self._backlog.release(end)
         self._account.listeners = {
             at: None for at, peer in self.peers.items() if peer.finished and peer.listens
         }
 
-    def _send_all(self) -> None:
-        self._scheduled = False
+    def _send_all(self, *, early: bool = True) -> None:
+        self._scheduled = False  # first, so that a message of another thread gets a wake-up of its own
         if self._stopped:
             return
         self.follow_view()
         for peer in self.peers.values():
-            self._send_early(peer)
+            if early:
+                self._send_early(peer)
             self._start(peer)
-        while self._listens and self._own_position < self._backlog.end:
+        while self.listens and self._own_position < self._backlog.end:
             self._take_own(*self._backlog.read(self._own_position))
         self.wake()
 
@@ -242,10 +232,9 @@ class Exchange:
         if self._confirming is not None:
             self._confirming.cancel()
             self._confirming = None
-        for peer in self.peers.values():
-            if peer.present and peer.position < self._backlog.end and peer.listens:
-                peer.due = True
-                self._start(peer)
+        for peer in self.find_behind():
+            peer.due = True
+            self._start(peer)
 
     def _take_own(self, first: int, payloads: list[bytes]) -> None:
         self._own_position = first + len(payloads)
@@ -257,7 +246,7 @@ class Exchange:
 
     def _needs_batch(self, peer: Peer) -> bool:
         if not peer.present:
-            return peer.due and self._listens
+            return peer.due and self.listens
         if peer.finished:
             return False
         is_behind = peer.listens and max(peer.position, peer.copied) < self._backlog.end
@@ -281,28 +270,31 @@ class Exchange:
             peer.position = self._backlog.end
         # a greeting has no messages: a repeated batch must not reach a second block at that address
         first, payloads = self._backlog.read(peer.position) if session else (peer.position, [])
-        if first > peer.position:
+        if first > peer.position:  # the backlog has overflowed; the number in the batch tells the listener
             self._dropped(peer.member, first - peer.position)
             peer.position = first
         batch = self._compose(peer, first, payloads)
-        request = batch.encode()
+        head, request = batch.encode_apart()
         timeout = TIMEOUT + len(request) / SLOWEST_LINK
         try:
             response = await self._client.member.calls.request(
-                peer.member.endpoint, self._service, request, timeout
+                peer.member.endpoint, self._service, request, timeout, head=head
             )
             answer = self._decode(response)
         except ServiceAbsent:
             if peer.session == session:  # otherwise it has entered meanwhile
                 peer.present, peer.due = False, True
-                peer.greeted |= not self._listens  # a listener asks its ledger first
+                self._account.uninformed.pop(peer.member.endpoint, None)
+                peer.greeted |= not self.listens  # a listener asks its ledger first
             return True
         except CallError:
             return False
         if peer.session not in (session, answer.session):  # a later block has greeted meanwhile
             return True
         self._learn(peer, answer)
-        if session in (0, answer.session):
+        if session in (0, answer.session):  # otherwise another block has answered, and has taken nothing
+            self._account.uninformed.pop(peer.member.endpoint, None)
+            peer.is_late = False
             peer.position = max(peer.position, first + len(payloads))
             peer.finished = bool(batch.flags & LAST)
         return peer.session == answer.session
@@ -314,18 +306,22 @@ class Exchange:
             if count := await self._client.member.calls.request(
                 at, LEDGER_SERVICE, self._service.encode(), TIMEOUT
             ):
-                self._inbox.accept(peer.member, self._decode(count))
+                self._inbox.accept(peer.member, batch := self._decode(count))
+                peer.needs_polls = not batch.flags & ALARMS
+                if peer.needs_polls:  # now, because this slow poll has used up the time
+                    self.raise_alarm(peer.member.node_id)
         except ServiceAbsent:  # it has never had a block of messages
             pass
         except CallError:
             return False
         peer.mark_heard()
         peer.greeted = True
+        self._unaware.discard(peer.member.node_id)
         return True
 
     def _compose(self, peer: Peer, first: int, payloads: list[bytes]) -> Batch:
         last = self._closing and first + len(payloads) == self._backlog.end
-        flags = LISTENS * self._listens | LAST * last
+        flags = ALARMS | LISTENS * self.listens | LAST * last
         return Batch(self._account.origin, self._session, peer.session, first, flags, payloads)
 
     def _decode(self, data: bytes) -> Batch:
@@ -338,15 +334,16 @@ class Exchange:
     def _learn(self, peer: Peer, batch: Batch) -> None:
         """Take a request or a response of a peer."""
         peer.mark_heard()
+        self._unaware.discard(peer.member.node_id)  # this batch has the number that reveals any gap
         # the last batch of an earlier block may come after the greeting of its successor
         if batch.session not in (0, peer.session) and not (peer.session and batch.flags & LAST):
             if peer.session or not peer.present:  # a new block gets what is published from now on
                 peer.position = self._backlog.end
             peer.session, peer.present, peer.finished = batch.session, True, False
         if batch.session and batch.session == peer.session:
-            peer.listens = bool(batch.flags & LISTENS)
+            peer.listens, peer.needs_polls = bool(batch.flags & LISTENS), not batch.flags & ALARMS
             peer.present &= not batch.flags & LAST
-        if self._listens:
+        if self.listens:
             if batch.addressee not in (0, self._session):  # for an earlier block on this member
                 batch = batch._replace(first=batch.first + len(batch.payloads), payloads=())
             self._inbox.accept(peer.member, batch)
@@ -357,7 +354,7 @@ class Exchange:
 
     def _confirmed(self) -> int:
         """Return the number of the first message that a listener still needs."""
-        own = self._own_position if self._listens else self._backlog.end
+        own = self._own_position if self.listens else self._backlog.end
         return min([own, *(one.position for one in self.peers.values() if one.present and one.listens)])
 
     def wake(self) -> None:
@@ -370,19 +367,11 @@ class Exchange:
     def _release(self) -> None:
         self._releasing = False
         self._backlog.release(self._confirmed())
-        waiters, self._waiters = self._waiters, []
-        for waiter in waiters:
-            if not waiter.done():
-                waiter.set_result(None)
+        self._changed.fire()
 
     async def _until(self, condition: Callable[[], bool], seconds: float) -> bool:
-        try:
-            async with asyncio.timeout(None if seconds == inf else seconds):
-                while not condition():
-                    if self._stopped or self._client.closed:
-                        return False
-                    self._waiters.append(waiter := self._loop.create_future())
-                    await waiter
-        except TimeoutError:
-            return False
-        return True
+        """Wait for a condition, at most until this block or its member ends, and return whether it holds."""
+        await self._changed.until(
+            lambda: condition() or self._stopped or self._client.closed, clock() + seconds
+        )
+        return condition()

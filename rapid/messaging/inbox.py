@@ -72,12 +72,13 @@ class Inbox:
         stream = self._streams.get(batch.origin)
         if batch.flags & EARLY and (stream is None or batch.first > stream.expected):
             return
-        if stream is None:
+        if stream is None:  # a later sender numbers from 0, so any higher number is a gap
             stream = self._streams[batch.origin] = Stream(sender, batch.first if self.entering else 0)
         stream.sender = sender
         if batch.first > stream.expected:
             self._add_gap(stream, f"{batch.first - stream.expected} of its messages did not arrive")
             stream.expected = batch.first
+        # a repeated batch overlaps what has arrived
         if new := batch.payloads[stream.expected - batch.first :]:
             stream.expected += len(new)
             size = sum(map(len, new)) + OVERHEAD * len(new)
@@ -118,7 +119,7 @@ class Inbox:
         return next(found, self._notices)
 
     def _make_room(self, size: int) -> None:
-        """Drop the longest queues until so many more bytes fit."""
+        """Drop the longest queues until so many more bytes fit, so that a flood costs only its sender's."""
         while self._size and self._size + size > self._limit:
             stream = max(self._streams.values(), key=lambda stream: stream.size)
             self._size -= stream.size
@@ -127,7 +128,7 @@ class Inbox:
             self._add_gap(stream, "the handler is too slow, and its queue has reached queue_limit")
 
     def _add_gap(self, stream: Stream, reason: str) -> None:
-        if not (stream.queue and isinstance(stream.queue[-1], str)):
+        if not (stream.queue and isinstance(stream.queue[-1], str)):  # one call of missed covers both
             stream.queue.append(reason)
             self._start(stream)
 

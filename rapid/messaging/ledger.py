@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from rapid.errors import CallError, StateError
 from rapid.messaging.backlog import Backlog
-from rapid.messaging.batch import FINAL, Batch
+from rapid.messaging.batch import ALARMS, FINAL, Batch
 from rapid.overlay.member import Endpoint
 from rapid.runtime.environment import environment
 
@@ -39,6 +39,15 @@ class Account:
     is_open: bool = True
     listeners: dict[Endpoint, None] = field(default_factory=dict)
     """The listeners that have heard of the last block's end, and so await the member's farewell."""
+    uninformed: dict[Endpoint, None] = field(default_factory=dict)
+    """The listeners that lack messages of an ended block, and have not learned that. Both threads use it."""
+
+    def owes_count(self, view: Container[Endpoint]) -> bool:
+        """Return whether a listener of this view must still learn how many messages there were."""
+        for listener in list(self.uninformed):
+            if listener not in view:  # it has called missed for its eviction
+                self.uninformed.pop(listener, None)
+        return bool(self.uninformed)
 
     def encode(self, flags: int = 0) -> bytes:
         return Batch(self.origin, 0, 0, self.backlog.end, flags).encode()
@@ -74,6 +83,7 @@ class Ledger:
                 raise StateError("this member is already in a block of messages of this name; share that one")
             else:
                 account = Account(last.origin, Backlog(queue_limit, last.backlog.end))
+                account.uninformed = last.uninformed
             self._accounts[service] = account
             return account
 
@@ -108,4 +118,6 @@ class Ledger:
         if listener not in account.listeners and (view := self._member.lease.view) is not None:
             # without those that are gone, which a long-lived member would collect
             account.listeners = {one: None for one in (*account.listeners, listener) if one in view}
-        return account.encode()
+        account.uninformed.pop(listener, None)
+        # without a block it can raise no alarm, so its neighbours do that while the flag is missing
+        return account.encode(0 if account.owes_count(self._member.lease.view or ()) else ALARMS)
