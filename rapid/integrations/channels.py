@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
-import atexit
 import os
-import threading
-from collections.abc import Coroutine
-from contextvars import Context
+from collections.abc import Mapping
 from math import inf
-from multiprocessing.util import Finalize
-from typing import Any, TypeVar
+from typing import Any
 
 import rapid
-from rapid.arguments import require_number, require_whole
+from rapid.arguments import require_whole
+from rapid.durations import Duration, require_seconds
 from rapid.errors import MissingExtraError, SettingsError
 from rapid.integrations.asgi_messages import Receive, Scope, Send
 from rapid.integrations.channel_queues import GAP, Queues
 from rapid.integrations.topic import GivenCluster, Topic
 from rapid.log import log
+from rapid.messaging.block import require_name
 from rapid.runtime.clock import clock
 from rapid.runtime.environment import environment
 
@@ -35,9 +32,6 @@ __all__ = ["MISSED", "RapidChannelLayer"]
 MISSED = "rapid.missed"
 """A channel in this group gets ``{"type": "rapid.missed"}`` wherever it may have missed messages."""
 _WARNING_INTERVAL = 10.0
-_EXIT_TIMEOUT = 10.0
-
-Result = TypeVar("Result")
 
 
 class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
@@ -46,13 +40,14 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
         CHANNEL_LAYERS = {
             "default": {
                 "BACKEND": "rapid.integrations.channels.RapidChannelLayer",
-                "CONFIG": {"directory": "/run/chat"},
+                "CONFIG": {"directory": "/run/chat", "cluster_name": "chat"},
             }
         }
 
     A channel and its groups live in the process that has created it, and end with that. Messages have the
-    promises of :class:`rapid.messages`. A process joins at its first use of the layer, on a thread of its
-    own, so any event loop and ``async_to_sync`` may use it.
+    promises of :class:`rapid.messages`. A process without channels only sends, and never votes. Any thread,
+    event loop or forked child may send, which returns when the other workers have the message, or after 2 s
+    for a silent one.
 
     Named channels, which ``runworker`` reads, would have to store messages: they raise
     ``NotImplementedError``. ``ChannelFull`` is raised only for a channel of the sending process.
@@ -82,34 +77,37 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
         *,
         cluster: GivenCluster | str | None = None,
         prefix: str = "asgi",
-        expiry: float = 60,
-        group_expiry: float = 86400,
+        expiry: Duration = 60,
+        group_expiry: Duration = 86400,
         capacity: int = 10_000,
         channel_capacity: dict[Any, int] | None = None,
         **options: Any,
     ) -> None:
         require_whole("capacity", capacity, 1)
-        for name, seconds in (("expiry", expiry), ("group_expiry", group_expiry)):
-            require_number(name, seconds)
-            if seconds <= 0:
-                raise SettingsError(name, f"{seconds} s; take more than 0")
+        require_name("prefix", str(prefix), "channels:")
+        expiry, group_expiry = (
+            _require_positive("expiry", expiry),
+            _require_positive("group_expiry", group_expiry),
+        )
+        if not isinstance(channel_capacity or {}, Mapping):
+            raise SettingsError(
+                "channel_capacity", f"{channel_capacity!r}; give a dict of patterns and capacities"
+            )
+        for pattern, most in (channel_capacity or {}).items():
+            require_whole(f"channel_capacity[{pattern!r}]", most, 0)
         super().__init__(expiry=expiry, capacity=capacity)
         self.channel_capacity = self.compile_capacities(channel_capacity or {})
         self.group_expiry = group_expiry
         given = import_string(cluster) if isinstance(cluster, str) else cluster
         self._topic = Topic(f"channels:{prefix}", self._take, self._report_gap, directory, given, options)
-        self._queues = Queues(self.get_capacity, expiry, group_expiry, MISSED, self._warn)
-        self._home = ""
-        """What the channels of this process have in their names. It is drawn after any fork."""
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._pid = 0
-        self._lock = threading.Lock()
+        self._homes: dict[int, tuple[str, Queues]] = {}
+        """By process id, what its channels have in their names, and their queues. A fork shares neither."""
         self._warned = -inf
 
     async def new_channel(self, prefix: str = "specific") -> str:
         """Return the name of a new channel of this process."""
-        await self._open()
-        return f"{prefix}.{self._home}!{environment().random.getrandbits(64):016x}"
+        await self._topic.listen()
+        return f"{prefix}.{self._home()[0]}!{environment().random.getrandbits(64):016x}"
 
     async def send(self, channel: str, message: dict[str, Any]) -> None:
         """Send a message to a channel of any process."""
@@ -143,8 +141,8 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
         """Send a message to all channels of a group."""
         self.require_valid_group_name(group)
         packed = _pack(message)
-        (await self._open()).publish(msgpack.packb(("group", group, packed)))
         self._queues.put_group(group, packed)
+        await self._topic.send(msgpack.packb(("group", group, packed)))
 
     async def flush(self) -> None:
         """Drop the messages and the groups of this process."""
@@ -152,15 +150,14 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
 
     async def close(self) -> None:
         """Send the remaining messages, and leave. The end of the program does that too. Idempotent."""
-        if self._pid == os.getpid():
-            await self._on_thread(self._topic.close())
+        await self._topic.close()
 
     async def lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Join when the server starts and leave when it stops: route ``"lifespan"`` to this.
 
         Otherwise a server that ends by a signal looks like a crash to the other workers.
         """
-        for stage, step in (("startup", self._open), ("shutdown", self.close)):
+        for stage, step in (("startup", self._topic.listen), ("shutdown", self.close)):
             await receive()
             try:
                 await step()
@@ -178,15 +175,25 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
             )
 
     def _is_here(self, channel: str) -> bool:
-        return bool(self._home) and channel.partition("!")[0].endswith(f".{self._home}")
+        return channel.partition("!")[0].endswith(f".{self._home()[0]}")
+
+    def _home(self) -> tuple[str, Queues]:
+        if (pid := os.getpid()) not in self._homes:
+            queues = Queues(self.get_capacity, self.expiry, self.group_expiry, MISSED, self._warn)
+            self._homes.setdefault(pid, (f"{environment().random.getrandbits(64):016x}", queues))
+        return self._homes[pid]
+
+    @property
+    def _queues(self) -> Queues:
+        return self._home()[1]
 
     async def _route(self, action: str, channel: str, argument: Any) -> bool:
         """Apply an action where its channel lives. Return False when it is here, and full."""
-        peers = await self._open()
         if self._is_here(channel):
+            await self._topic.listen()  # again, after a close
             return self._apply(action, channel, argument)
         # published, and no call, so that it keeps its place among this sender's messages to groups
-        peers.publish(msgpack.packb((action, channel, argument)))
+        await self._topic.send(msgpack.packb((action, channel, argument)))
         return True
 
     def _take(self, sender: rapid.Member, payload: bytes) -> None:
@@ -211,28 +218,11 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
             self._warned = now
             log.warning("a channel has lost a message", reason=reason)
 
-    async def _open(self) -> rapid.messages:
-        return self._topic.peers or await self._on_thread(self._topic.open())
 
-    async def _on_thread(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
-        with self._lock:
-            if self._loop is None or self._pid != os.getpid():
-                self._loop, self._pid = asyncio.new_event_loop(), os.getpid()
-                self._home = f"{environment().random.getrandbits(64):016x}"
-                threading.Thread(target=self._loop.run_forever, name="rapid channels", daemon=True).start()
-        # in an empty context: the block must not inherit the caller's lease, or asgiref's state
-        future = Context().run(asyncio.run_coroutine_threadsafe, coroutine, self._loop)
-        result = await asyncio.wrap_future(future)
-        # after the member's own hooks, so that these run before them
-        atexit.unregister(self._exit)
-        if self._topic.peers is not None:
-            atexit.register(self._exit)
-            Finalize(None, self._exit, exitpriority=0)  # a child of multiprocessing skips atexit
-        return result
-
-    def _exit(self) -> None:
-        if self._loop is not None and self._pid == os.getpid():
-            asyncio.run_coroutine_threadsafe(self._topic.close(), self._loop).result(_EXIT_TIMEOUT)
+def _require_positive(field: str, duration: Duration) -> float:
+    if not (seconds := require_seconds(field, duration)) > 0:
+        raise SettingsError(field, f"{seconds} s; take more than 0")
+    return seconds
 
 
 def _pack(message: dict[str, Any]) -> bytes:

@@ -9,9 +9,11 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import rapid
-from rapid.arguments import require_callable
+from rapid.arguments import require_flag
 from rapid.errors import MissingExtraError, SettingsError
 from rapid.integrations.topic import GivenCluster, Topic
+from rapid.messaging.block import require_function, require_name
+from rapid.transport.mailbox import Mailbox
 
 try:
     from socketio.async_pubsub_manager import AsyncPubSubManager
@@ -24,12 +26,37 @@ _HANDED_OVER = 64
 """Messages that wait for the server. The others wait in the block, whose queue reports an overflow."""
 
 
+class _Inbox:
+    """Hands payloads, and None for a gap, from the block's event loop to the server's."""
+
+    def __init__(self) -> None:
+        self._server = Mailbox(asyncio.get_running_loop())
+        self._block: Mailbox | None = None
+        self._queue: asyncio.Queue[bytes | None] = asyncio.Queue()
+        self._room = asyncio.Semaphore(_HANDED_OVER)
+
+    async def put(self, payload: bytes | None) -> None:
+        self._block = self._block or Mailbox(asyncio.get_running_loop())
+        await self._room.acquire()
+        if not self._server.post(self._queue.put_nowait, payload):  # the server has ended
+            self._room.release()
+
+    async def get(self) -> bytes | None:
+        payload = await self._queue.get()
+        assert self._block is not None, "put() has run"
+        self._block.post(self._room.release)
+        return payload
+
+
 class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio has no types
     """Connects the servers of several workers: ``AsyncServer(client_manager=RapidManager("/run/chat"))``.
 
     It replaces ``AsyncRedisManager``, with the promises of :class:`rapid.messages`. A worker joins at its
-    first connection or ``emit``. Call :meth:`close` at the shutdown, as in ``ASGIApp(sio,
-    on_shutdown=manager.close)``; otherwise the others see a crash.
+    first connection. Call :meth:`close` at the shutdown, as in ``ASGIApp(sio, on_shutdown=manager.close)``;
+    otherwise the others see a crash.
+
+    A process without clients only sends, and never votes. Any thread, event loop or forked child may
+    ``emit``, which returns when the other servers have the event, or after 2 s for a silent one.
 
     Args:
         directory: Where the workers of this host find each other; see :func:`rapid.discovery.directory`.
@@ -64,17 +91,28 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
         **options: Any,
     ) -> None:
         super().__init__(channel=channel, write_only=write_only, logger=logger, json=json)
+        require_flag("write_only", write_only or False)
+        require_name("channel", channel if isinstance(channel, str) else str(channel), "socketio:")
         if missed is not None:
-            require_callable("missed", missed, "a function without arguments")
+            require_function("missed", missed, "a function without arguments")
         self._missed = missed
-        self._inbox: asyncio.Queue[bytes | None] | None = None
-        """Payloads, and None for a gap. It exists from the first client on."""
+        self._inbox: _Inbox | None = None
+        """It exists from the first client on."""
         handle = None if write_only else self._take
         self._topic = Topic(f"socketio:{channel}", handle, self._take, directory, cluster, options)
 
+    @property
+    def host_id(self) -> str:
+        """Tells this server's events from those of others, also of workers that were forked with it."""
+        return f"{self._host_id}-{os.getpid():x}"
+
+    @host_id.setter
+    def host_id(self, value: str) -> None:
+        self._host_id = value
+
     async def start(self) -> None:
-        """Join now, so that the first client need not wait for it. Idempotent."""
-        await self._topic.open()
+        """Join now, so that the first client or event need not wait for it. Idempotent."""
+        await (self._topic.prepare() if self.write_only else self._topic.listen())
 
     async def close(self) -> None:
         """Send the remaining events, and leave. Idempotent."""
@@ -90,19 +128,20 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
 
     async def pre_connect(self, eio_sid: str, namespace: str) -> Any:
         """Called by the server. A client is accepted once the events of the other servers arrive here."""
-        await self._topic.open()
+        await self.start()
         return await super().pre_connect(eio_sid, namespace)
 
-    async def _publish(self, data: object) -> None:
-        payload = self.json.dumps(data).encode()
-        (await self._topic.open()).publish(payload)
+    async def _publish(self, data: dict[str, Any]) -> None:
+        if data.get("callback") and not self.write_only:  # the acknowledgement comes back as a message
+            await self._topic.listen()
+        await self._topic.send(self.json.dumps(data).encode())
 
     async def _take(self, sender: rapid.Member | None = None, payload: bytes | None = None) -> None:
         if self._inbox is not None:
             await self._inbox.put(payload)
 
     async def _listen(self) -> AsyncIterator[str]:
-        inbox = self._inbox = self._inbox or asyncio.Queue(_HANDED_OVER)
+        inbox = self._inbox = self._inbox or _Inbox()
         while True:
             if (payload := await inbox.get()) is not None:
                 yield payload.decode()

@@ -3,25 +3,48 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import inspect
+import logging
 import os
-from collections.abc import Callable
-from contextlib import AsyncExitStack
-from typing import Any
+import threading
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from contextvars import Context
+from math import inf
+from multiprocessing.util import Finalize
+from typing import Any, TypeVar
 
 import rapid
 from rapid import blocking, discovery
-from rapid.errors import SettingsError, StateError
+from rapid.errors import SettingsError
 from rapid.integrations import AnyCluster
+from rapid.integrations.topic_member import Outcome, TopicMember
+from rapid.integrations.topic_relay import Relay
+from rapid.log import flushed, log
+from rapid.log_thread import FLUSH_TIMEOUT
 from rapid.messaging.block import Handler
+from rapid.runtime.clock import clock
+from rapid.runtime.environment import environment
+from rapid.runtime.loop_thread import is_forked
 
 GivenCluster = AnyCluster | Callable[[], AnyCluster]
+Result = TypeVar("Result")
+
+WARNING_INTERVAL = 10.0
+"""Seconds between two warnings of one kind."""
+_EXIT_TIMEOUT = 10.0
+
+_loops: dict[int, asyncio.AbstractEventLoop] = {}
+"""The adapters' loop, by process id. A child keeps its parent's: closing it would disturb the parent."""
 
 
 class Topic:
-    """Joins a cluster when it is first needed, and stays in a block until :meth:`close` or its loop's end.
+    """Joins a cluster when it is first needed, and stays in a block until :meth:`close` or the process's end.
 
-    A member that it has started itself leaves then. Any other belongs to the application.
+    Any thread, event loop or forked child may use it. The block runs on a thread that all adapters share, so
+    it neither ends with a caller's loop nor waits for a caller that blocks. ``handle`` and ``missed`` run
+    there. A member that it has started itself leaves at the end. Any other belongs to the application.
     """
 
     def __init__(
@@ -36,61 +59,123 @@ class Topic:
         self._name = name
         self._handle = handle
         self._missed = missed
-        self._find = _cluster_finder(directory, cluster, options)
-        self._task: asyncio.Task[None] | None = None
-        self._entered: asyncio.Future[rapid.messages] | None = None
-        self.peers: rapid.messages | None = None
-        """The block, while it is entered."""
+        self._finder = _cluster_finder(directory, cluster, options)
+        self._is_given = isinstance(cluster, rapid.Cluster | blocking.Cluster)
+        self._metadata = dict(options.get("metadata") or {})
+        self._by_process: dict[int, tuple[TopicMember, Relay | None]] = {}
+        self._at_exit: tuple[int, object] | None = None
+        self._warned: dict[bool, float] = {}
 
-    async def open(self) -> rapid.messages:
-        """Return the block, once it is entered. After a failure the next call tries again."""
-        if self.peers is not None:
-            return self.peers
-        if self._task is None or self._entered is None or self._task.done():
-            self._entered = asyncio.get_running_loop().create_future()
-            self._task = asyncio.create_task(self._hold(self._entered))
-        return await asyncio.shield(self._entered)
+    async def listen(self) -> None:
+        """Join as a listener, unless this process is one. After a failure the next call tries again."""
+        member, _ = self._here()
+        if not member.is_listening:
+            await self._run(member.open(listens=True))
+
+    async def prepare(self) -> None:
+        """Join as a sender now, if there is anybody to send to."""
+        member, relay = self._here()
+        if relay is None:
+            await self._run(member.open())
+
+    async def send(self, payload: bytes) -> None:
+        """Send a message, and return once it is safe to block or to exit. Report it if nobody has it."""
+        member, relay = self._here()
+        outcome = await self._run((relay or member).send(payload))
+        # a worker goes on trying, and its listeners notice its end
+        if not outcome.has_listeners or (outcome.silent and not member.is_listening):
+            await self._report(outcome)
 
     async def close(self) -> None:
         """Send what was published, and end the block. Idempotent."""
-        if self._task is not None and not self._task.done():
-            self._task.cancel()
-            await asyncio.wait([self._task])
+        if os.getpid() in self._by_process:
+            member, relay = self._here()
+            await self._run((relay or member).close())
 
     def count(self, what: str) -> None:
         """Increment a counter of the member. Thread-safe."""
-        if (peers := self.peers) is not None:
+        if (peers := self._here()[0].peers) is not None:
             peers._cluster._count(what)
 
-    async def _hold(self, entered: asyncio.Future[rapid.messages]) -> None:
-        async def handle(sender: rapid.Member, payload: bytes) -> None:
-            # the adapters serve their own process directly
-            if sender.endpoint != cluster.endpoint and self._handle is not None:
-                result = self._handle(sender, payload)
-                if inspect.isawaitable(result):
-                    await result
+    def _here(self) -> tuple[TopicMember, Relay | None]:
+        if (found := self._by_process.get(pid := os.getpid())) is not None:
+            return found
+        member = TopicMember(
+            self._name,
+            self._find,
+            self._handle,
+            self._missed,
+            is_given=self._is_given,
+            metadata=self._metadata,
+        )
+        relay = Relay(self._name, self._find, self._metadata) if is_forked() else None
+        # without a lock, which another thread might hold at a fork
+        return self._by_process.setdefault(pid, (member, relay))
 
-        try:
-            async with AsyncExitStack() as stack:
-                found = self._find()
-                cluster = found._cluster if isinstance(found, blocking.Cluster) else found
-                if not isinstance(cluster, rapid.Cluster):
-                    raise SettingsError("cluster", f"it returned {found!r}; expected a rapid.Cluster")
-                if not cluster._started:
-                    await stack.enter_async_context(cluster)
-                block = rapid.messages(cluster, self._name, self._handle and handle, missed=self._missed)
-                self.peers = await stack.enter_async_context(block)
-                entered.set_result(block)
-                try:
-                    await asyncio.Future()
-                finally:
-                    self.peers = None
-        except BaseException as error:
-            if entered.done():
-                raise
-            closed = StateError("it was closed while it joined the cluster")
-            entered.set_exception(error if isinstance(error, Exception) else closed)
-            entered.exception()  # the caller may have stopped waiting
+    def _find(self) -> rapid.Cluster:
+        found = self._finder()
+        cluster = found._cluster if isinstance(found, blocking.Cluster) else found
+        if not isinstance(cluster, rapid.Cluster):
+            raise SettingsError("cluster", f"it returned {found!r}; expected a rapid.Cluster")
+        return cluster
+
+    async def _run(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
+        if environment().is_virtual:  # virtual time has no threads
+            return await coroutine
+
+        async def run() -> Result:
+            try:
+                return await coroutine
+            finally:
+                self._register_exit()
+
+        # in an empty context: the block must not inherit the caller's lease, or asgiref's state
+        return await asyncio.wrap_future(Context().run(asyncio.run_coroutine_threadsafe, run(), _find_loop()))
+
+    def _register_exit(self) -> None:
+        """Close at the exit, before the hooks of the present member, which were registered earlier."""
+        member, relay = self._here()
+        if (current := (os.getpid(), relay or member.peers)) != self._at_exit:
+            self._at_exit = current
+            atexit.unregister(self._exit)
+            if current[1] is not None:
+                atexit.register(self._exit)
+                Finalize(None, self._exit, exitpriority=0)  # a child of multiprocessing skips atexit
+
+    def _exit(self) -> None:
+        if os.getpid() in self._by_process and os.getpid() in _loops:
+            member, relay = self._here()
+            with suppress(TimeoutError):
+                asyncio.run_coroutine_threadsafe((relay or member).close(), _find_loop()).result(
+                    _EXIT_TIMEOUT
+                )
+
+    async def _report(self, outcome: Outcome) -> None:
+        self.count("messages_unconfirmed")
+        if (now := clock()) < self._warned.get(outcome.has_listeners, -inf) + WARNING_INTERVAL:
+            return
+        self._warned[outcome.has_listeners] = now
+        block = f"messages({self._name!r})"
+        if outcome.has_listeners:
+            log.report(
+                logging.WARNING, "a message was not confirmed in time", block=block, peer=outcome.silent[0]
+            )
+        else:
+            reason = f"no worker listens in {outcome.where}"
+            log.report(logging.WARNING, "a message has reached nobody", block=block, reason=reason)
+        if (written := flushed()) is not None:  # the process may end without flushing its log
+            await asyncio.wait([asyncio.wrap_future(written)], timeout=FLUSH_TIMEOUT)
+
+
+def _find_loop() -> asyncio.AbstractEventLoop:
+    """Return the adapters' loop of this process, and start its thread at the first use."""
+    if (pid := os.getpid()) not in _loops:
+        loop = asyncio.new_event_loop()
+        if _loops.setdefault(pid, loop) is loop:
+            threading.Thread(target=loop.run_forever, name="rapid adapters", daemon=True).start()
+        else:
+            loop.close()
+    return _loops[pid]
 
 
 def _cluster_finder(
@@ -107,9 +192,9 @@ def _cluster_finder(
             raise SettingsError("cluster", "it excludes a directory and options; give those to the Cluster")
         if isinstance(cluster, rapid.Cluster | blocking.Cluster):
             return lambda: cluster
-        if not callable(cluster):
+        if not callable(cluster) or inspect.iscoroutinefunction(cluster):
             raise SettingsError(
-                "cluster", f"{cluster!r}; give a rapid.Cluster, or a function that returns one"
+                "cluster", f"{cluster!r}; give a rapid.Cluster, or a plain function that returns one"
             )
         return cluster
     if (directory is None) == ("seeds" not in options):

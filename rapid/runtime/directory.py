@@ -10,11 +10,12 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rapid.errors import BindError, EndpointError
 from rapid.log import log
@@ -22,6 +23,9 @@ from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.runtime.clock import wall_clock_ns
 from rapid.runtime.environment import environment
+
+if TYPE_CHECKING:
+    from rapid.views.view import View
 
 SUFFIX = ".member"
 KEPT_DEAD = 60.0
@@ -196,13 +200,17 @@ class Registration(_Files):
         super().__init__(path, cluster_name, SUFFIX)
         self.ended = BoundedDict[NodeId, None](ENDED_LIMIT)
         """The node ids of members that have ended for good, as of the last look-up."""
+        self.is_settled: Callable[[], bool] = lambda: False
+        """Returns whether the member must look for no other cluster than the one that it is in."""
         self._only_sends = only_sends
+        self._me: list[Endpoint] = []
         self._is_seed = False
         self._node_ids: tuple[NodeId, ...] = ()
         self._heartbeat: asyncio.TimerHandle | None = None
 
     def register(self, me: Endpoint) -> None:
         """Create this member's file. Raises :class:`BindError`."""
+        self._me = [me]
         self._prepare(endpoint=str(me), network=_network(), beats=True)
         try:
             self._note_ends()
@@ -233,6 +241,8 @@ class Registration(_Files):
             self._beat()
         self._note_ends()
         self._delete_dead(KEPT_DEAD)
+        if self.is_settled():
+            return self._me
         entries = sorted(self._ours(), key=_Entry.is_stale)
         return list(dict.fromkeys(seed for entry in entries if (seed := entry.seed()) is not None))
 
@@ -240,6 +250,16 @@ class Registration(_Files):
         if self._heartbeat is not None:
             self._heartbeat.cancel()
         super().close()
+
+    def has_voter_of(self, view: View) -> bool:
+        """Return whether any living seed is a member of this view."""
+        self._note_ends()
+        for entry in self._ours():
+            # a member with a state file records no node id
+            member = (seed := entry.seed()) and view.member(seed)
+            if member and str(member.node_id) in (entry.fields.get("node_ids") or [str(member.node_id)]):
+                return True
+        return False
 
     def _beat(self) -> None:
         now = wall_clock_ns()

@@ -153,6 +153,11 @@ def _require_threads() -> None:
 _loop_thread: tuple[int, LoopThread] | None = None
 
 
+def is_forked() -> bool:
+    """Return whether this process can start no member, because it was forked from one that had."""
+    return _loop_thread is not None and _loop_thread[0] != os.getpid()
+
+
 def loop_thread() -> LoopThread:
     """Return the loop thread of this process, and create it when there is none.
 

@@ -31,6 +31,8 @@ NEEDS = {
     "channels": {"channels", "django", "msgpack"},
     "socketio": {"socketio"},
     "topic": set[str](),
+    "topic_member": set[str](),
+    "topic_relay": set[str](),
     "grpc_channel": set[str](),
     "health": set[str](),
     "metrics": set[str](),

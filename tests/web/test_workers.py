@@ -86,7 +86,9 @@ async def test_the_schedule_of_a_django_site_outlives_its_worker(tmp_path):
     (hooks,) = (
         block.code for block in python(ROOT / "docs" / "workers.md") if "def post_worker" in block.code
     )
-    (tmp_path / "gunicorn.conf.py").write_text(hooks.replace('cron="0 3 * * *"', "every=1"))
+    (tmp_path / "gunicorn.conf.py").write_text(
+        hooks.replace('cron="0 3 * * *"', "every=1").replace("/run/shop", "~/members")
+    )
     (tmp_path / "mysite.py").write_text(SITE)
     (commands := tmp_path / "jobs" / "management" / "commands").mkdir(parents=True)
     (commands / "clearsessions.py").write_text(COMMAND)

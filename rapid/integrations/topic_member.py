@@ -1,0 +1,288 @@
+"""The member behind an adapter: a sender without a vote, until its process has clients of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import rapid
+from rapid.errors import BindError, StateError, WaitTimeout
+from rapid.messaging.block import Handler
+from rapid.messaging.peer import SENDER_KEY
+from rapid.runtime.advertise import AUTO
+from rapid.runtime.directory import Registration
+from rapid.runtime.seeds import Directory, as_seeds
+
+CONFIRM_TIMEOUT = 2.0
+"""Seconds that sending waits for a listener."""
+ANNOUNCE_TIMEOUT = 3.0
+"""Seconds that a sender then waits for the view that tells the listeners to expect losses."""
+_LOOK_INTERVAL = 0.25
+"""Seconds between a sender's looks at the directory, while it joins or has no quorum."""
+
+
+class Outcome(NamedTuple):
+    """What has become of a message."""
+
+    has_listeners: bool
+    silent: tuple[str, ...] = ()
+    """The addresses of the listeners that have not confirmed it."""
+    where: str = ""
+    """Where this process has looked for listeners, if it has found none."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _SenderDirectory(Directory):
+    """Gives seeds only for the join: news of a sender's old cluster would stop the work of the next one."""
+
+    has_joined: Callable[[], bool]
+
+    def open(self, cluster_name: str | None) -> Registration:
+        registration = super().open(cluster_name)
+        registration.is_settled = self.has_joined
+        return registration
+
+
+def sender_options(like: rapid.Cluster) -> dict[str, Any]:
+    """Return the arguments of a member that reaches the cluster of this one, and takes no part in it.
+
+    It gets no state, metadata or health check: a role would give it keys, and its checks could evict workers.
+    """
+    options = like._options
+    return {
+        "listen": like._listen,
+        "advertise": "auto" if like._advertise == AUTO else like._advertise,
+        "seeds": options.seeds,
+        "votes": False,
+        **{name: getattr(options, name) for name in ("settings", "tls", "cluster_name")},
+        "cluster_id": options.cluster_id and str(options.cluster_id),
+    }
+
+
+class TopicMember:
+    """Holds a block of messages, and the member of it unless that is the application's. Use it on one loop.
+
+    Args:
+        name: The name of the block.
+        find: Returns a member. A sender replaces one that has not started with one of its own, unless
+            ``is_given``.
+        handle: Takes the messages of other members, after :meth:`open` with ``listens``.
+        missed: As for the block.
+        is_given: Whether the application holds the member that ``find`` returns.
+        metadata: The metadata of a sender.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        find: Callable[[], rapid.Cluster],
+        handle: Handler | None = None,
+        missed: Callable[[], object] | None = None,
+        *,
+        is_given: bool = False,
+        metadata: dict[str, str] | None = None,
+    ) -> None:
+        self.peers: rapid.messages | None = None
+        """The block, while it is entered."""
+        self.is_listening = False
+        self._name = name
+        self._find = find
+        self._handle = handle
+        self._missed = missed
+        self._is_given = is_given
+        self._metadata = metadata or {}
+        self._wants_to_listen = self._is_leaving = False
+        self._sender: rapid.Cluster | None = None
+        self._directory: Registration | None = None
+        self._kept: rapid.Cluster | None = None
+        self._started = AsyncExitStack()
+        self._where = ""
+        self._opening: asyncio.Task[None] | None = None
+        self._holding: asyncio.Task[None] | None = None
+        self._announced: asyncio.Task[None] | None = None
+        self._sending: dict[asyncio.Task[Outcome], None] = {}
+
+    async def open(self, *, listens: bool = False) -> None:
+        """Enter the block, unless a sender finds nobody. After a failure the next call tries again."""
+        self._wants_to_listen |= listens
+        if self._opening is not None and not self._opening.done():
+            await self._await_opening(self._opening)  # one attempt serves all callers, and keeps their order
+            if self.is_listening or not listens:
+                return
+        if self._opening is None or self._opening.done():
+            if self.peers is not None and self.is_listening == self._wants_to_listen and not self._is_stale():
+                return
+            self._opening = asyncio.create_task(self._reopen())
+        await self._await_opening(self._opening)
+
+    async def send(self, payload: bytes) -> Outcome:
+        """Publish a message, and wait until it is confirmed or the listeners would learn of its loss."""
+        await self.open()
+        if self.peers is None:
+            return Outcome(has_listeners=False, where=self._where)
+        # a task, so that a cancelled caller cannot leave a loss unannounced
+        task = asyncio.create_task(self._confirm(self.peers, self.peers._send(payload)))
+        self._sending[task] = None
+        task.add_done_callback(self._sending.pop)
+        return await asyncio.shield(task)
+
+    async def close(self) -> None:
+        """Send what was published, and end the block. Idempotent."""
+        self._wants_to_listen = False
+        if self._opening is not None and not self._opening.done():
+            self._opening.cancel()
+            await asyncio.wait([self._opening])
+        await self._end()
+        self._kept = None
+        # as a cancelled block does, within exit_timeout: a stopping server must not wait for long
+        await self._started.__aexit__(asyncio.CancelledError, asyncio.CancelledError(), None)
+
+    async def _await_opening(self, opening: asyncio.Task[None]) -> None:
+        await asyncio.wait([opening])
+        if opening.cancelled():
+            raise StateError("it was closed while it joined the cluster")
+        opening.result()
+
+    def _is_stale(self) -> bool:
+        """Return whether a sender's cluster has gone on without it, or has ended."""
+        if (sender := self._sender) is None:
+            return False
+        return not self._has_cluster(sender) or _votes(sender)
+
+    async def _reopen(self) -> None:
+        await self._end()
+        entered: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        holding = self._holding = asyncio.create_task(self._hold(entered, listens=self._wants_to_listen))
+        while not entered.done():
+            await asyncio.wait(
+                [entered, holding], timeout=_LOOK_INTERVAL, return_when=asyncio.FIRST_COMPLETED
+            )
+            if holding.done():
+                return holding.result()
+            if not entered.done() and self._directory is not None and not await self._directory():
+                return await self._end()  # the last worker has ended meanwhile
+        return None
+
+    async def _end(self) -> None:
+        if self._sending:
+            await asyncio.wait(list(self._sending))
+        if (holding := self._holding) is not None and not holding.done():
+            if not self._is_leaving:  # a second cancellation would cut the leave short
+                holding.cancel()
+            await asyncio.wait([holding])
+
+    def _has_cluster(self, sender: rapid.Cluster) -> bool:
+        if sender.me is None:
+            return False
+        return _votes(sender) or self._directory is None or self._directory.has_voter_of(sender.view)
+
+    async def _hold(self, entered: asyncio.Future[None], *, listens: bool) -> None:
+        async def handle(sender: rapid.Member, payload: bytes) -> None:
+            # the adapters serve their own process directly
+            if sender.endpoint != cluster.endpoint and self._handle is not None:
+                result = self._handle(sender, payload)
+                if inspect.isawaitable(result):
+                    await result
+
+        async with AsyncExitStack() as stack:
+            stack.callback(self._reset)
+            cluster = self._kept or self._find()
+            if not (listens or cluster._started or self._is_given) and await self._has_others(cluster):
+                if (sender := await self._create_sender(cluster)) is None:
+                    return
+                cluster = self._sender = sender
+            self._where = self._where or "the cluster of this process"
+            if not cluster._started:
+                # any but a sender is kept when this process begins to listen: it can start only once
+                await (self._started if self._sender is None else stack).enter_async_context(cluster)
+                self._kept = cluster if self._sender is None else None
+            block = rapid.messages(cluster, self._name, handle if listens else None, missed=self._missed)
+            self.peers, self.is_listening = await stack.enter_async_context(block), listens
+            entered.set_result(None)
+            try:
+                await (asyncio.Future() if self._sender is None else self._await_staleness(cluster))
+            finally:
+                self.peers, self.is_listening, self._is_leaving = None, False, True
+                if self._sender is not None and not self._has_cluster(cluster):
+                    await cluster.close()  # nobody would agree on its leave
+
+    async def _await_staleness(self, sender: rapid.Cluster) -> None:
+        """Return when a sender must go, so that it never keeps a cluster alive that its workers have left.
+
+        The last voter of a cluster hands its vote to any member, and the protocol lets none refuse it.
+        """
+        with suppress(StateError):  # it has failed, and has logged why
+            async for _ in sender.changes():
+                # a message that is under way may still arrive after an eviction
+                while not (_votes(sender) or (self._is_stale() and not self._sending)):
+                    if sender.status.state is rapid.MemberState.HEALTHY:
+                        break
+                    await asyncio.sleep(_LOOK_INTERVAL)
+                else:
+                    return
+
+    def _reset(self) -> None:
+        if self._directory is not None:
+            self._directory.close()
+        self._sender = self._directory = self._announced = None
+        self._is_leaving = False
+
+    async def _has_others(self, cluster: rapid.Cluster) -> bool:
+        """Return whether there can be a cluster without this member: a server may be its seed."""
+        if (seeds := cluster._options.seeds) is None:
+            return False
+        if self._handle is None or isinstance(seeds, Directory) or not cluster._listen.port:
+            return True
+        with suppress(Exception):  # the member reports a provider that fails
+            return (cluster._advertise or cluster._listen) not in as_seeds(await seeds())
+        return True
+
+    async def _create_sender(self, like: rapid.Cluster) -> rapid.Cluster | None:
+        """Return a member that only sends; None when no worker runs, and then it creates no directory."""
+        options = sender_options(like)
+        self._where = "the cluster of the seeds"
+        if isinstance(seeds := options["seeds"], Directory):
+            self._where = str(seeds.path)
+            self._directory = Registration(seeds.path, options["cluster_name"])
+            try:
+                if not await self._directory():
+                    return None
+            except OSError as error:
+                raise BindError(f"cannot read the directory {seeds.path}: {error}") from error
+            options["seeds"] = _SenderDirectory(
+                seeds.path,
+                seeds.is_relative,
+                only_sends=True,
+                has_joined=lambda: sender.status.view is not None,
+            )
+        sender = rapid.Cluster(**options, metadata={**self._metadata, SENDER_KEY: "1"})
+        return sender
+
+    async def _confirm(self, peers: rapid.messages, number: int) -> Outcome:
+        sender = self._sender
+        node_id = sender and sender.node_id
+        silent = await peers._confirm(number, CONFIRM_TIMEOUT)
+        if silent and sender is not None:
+            await self._announce(sender)
+            # after a suspension it was the sender that was out, and now its message can arrive
+            silent = await peers._confirm(number, CONFIRM_TIMEOUT * (sender.node_id != node_id), again=True)
+        return Outcome(bool(peers.members), tuple(str(one.endpoint) for one in silent), self._where)
+
+    async def _announce(self, sender: rapid.Cluster) -> None:
+        """Become a member whose end calls ``missed``, because a message may still be on its way then."""
+
+        async def update() -> None:
+            with suppress(WaitTimeout, StateError):  # the member goes on asking, or has ended
+                await sender.update(metadata=self._metadata, timeout=ANNOUNCE_TIMEOUT)
+
+        if self._announced is None:  # once, so that only the first callers wait for a lost quorum
+            self._announced = asyncio.create_task(update())
+        await asyncio.wait([self._announced])
+
+
+def _votes(cluster: rapid.Cluster) -> bool:
+    return (me := cluster.me) is not None and me.votes
