@@ -115,6 +115,7 @@ COUNTERS: Final[dict[str, str]] = {
     "message_gaps": "Times that a block of messages on this member was told that it may have missed some.",
     "messages_dropped": "Published messages that this member gave up sending, counted for each listener.",
     "messages_failed": "Published messages whose handler raised here, and calls of missed that raised.",
+    "messages_unconfirmed": "Messages of an adapter's sender that found no listener, or a silent one.",
     "channel_messages_dropped": "Messages that a channel of the channel layer lost: it was full, or unread.",
     "connections_not_forwarded": "WebSockets and streams that their owner could not take, and that got 503.",
     # the agent

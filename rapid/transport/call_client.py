@@ -59,9 +59,16 @@ class Call(Message):
     __slots__ = ("future", "link", "mailbox", "to")
 
     def __init__(
-        self, call_id: int, to: Endpoint, name: bytes, payload: bytes, max_wait: float, mailbox: Mailbox
+        self,
+        call_id: int,
+        to: Endpoint,
+        name: bytes,
+        payload: bytes,
+        max_wait: float,
+        mailbox: Mailbox,
+        head: bytes = b"",
     ) -> None:
-        super().__init__(REQUEST, call_id, payload, name, max_wait)
+        super().__init__(REQUEST, call_id, payload, name, max_wait, head)
         self.to = to
         self.mailbox = mailbox
         self.future: asyncio.Future[Payload | CallError] = mailbox.loop.create_future()
@@ -157,7 +164,9 @@ class LocalLink(Link):
             return
         admitted = self._server.admit(call.name, call.size)
         if isinstance(admitted, Service):
-            admitted.dispatch(call.to, payload, call.max_wait, partial(self._reply, call, admitted))
+            admitted.dispatch(
+                call.to, call.head + payload, call.max_wait, partial(self._reply, call, admitted)
+            )
         else:
             self._complete(call.id, *admitted)
 

@@ -37,6 +37,8 @@ PAYLOAD_LIMIT = 64 * 1024 * 1024 + 64 * 1024
 """The most bytes in a request or a response: 64 MiB, and room for an envelope."""
 NAME_LIMIT = 1024
 """The most bytes in the name of a service."""
+HEAD_LIMIT = 64
+"""The most bytes in the head of a request."""
 RECORDS_LIMIT = 1024
 """The most small messages in a frame: reading one must not delay the protocol."""
 WRITE_STEP = 64 * 1024
@@ -69,16 +71,24 @@ _HEADER = struct.Struct("<BQfHII")
 class Message:
     """A request or a reply that waits to be sent."""
 
-    __slots__ = ("_unsent", "id", "kind", "name", "max_wait", "size")
+    __slots__ = ("_unsent", "head", "id", "kind", "name", "max_wait", "size")
 
     def __init__(
-        self, kind: int, call_id: int, payload: bytes, name: bytes = b"", max_wait: float = 0.0
+        self,
+        kind: int,
+        call_id: int,
+        payload: bytes,
+        name: bytes = b"",
+        max_wait: float = 0.0,
+        head: bytes = b"",
     ) -> None:
         self.max_wait = max_wait
         self.kind = kind
         self.id = call_id
         self.name = name
-        self.size = len(payload)
+        self.head = head
+        """A few bytes that are sent before the payload, as a part of it."""
+        self.size = len(head) + len(payload)
         self._unsent = [payload]
 
     def take(self) -> bytes | None:
@@ -176,7 +186,7 @@ class Outbox:
                 header = _HEADER.pack(
                     message.kind, message.id, message.max_wait, len(message.name), message.size, message.size
                 )
-                parts += (header, message.name, payload)
+                parts += (header, message.name, message.head, payload)
                 room -= size
                 count += 1
                 if self._packed is not None:
@@ -184,7 +194,7 @@ class Outbox:
         return room
 
     def _pack_large(self, parts: list[bytes | memoryview], room: int) -> int:
-        while (self.partial or self._large) and room > _HEADER.size + NAME_LIMIT:
+        while (self.partial or self._large) and room > _HEADER.size + NAME_LIMIT + HEAD_LIMIT:
             message, kind, name = self.partial, PIECE, b""
             if message is None:
                 message = self._large.popleft()
@@ -196,11 +206,15 @@ class Outbox:
                     message.kind,
                     message.name,
                 )
-            room -= _HEADER.size + len(name)
+            head = b"" if kind == PIECE else message.head
+            room -= _HEADER.size + len(name) + len(head)
             piece, self._rest = self._rest[:room], self._rest[room:]
             parts += (
-                _HEADER.pack(kind, message.id, message.max_wait, len(name), message.size, len(piece)),
+                _HEADER.pack(
+                    kind, message.id, message.max_wait, len(name), message.size, len(head) + len(piece)
+                ),
                 name,
+                head,
                 piece,
             )
             room -= len(piece)

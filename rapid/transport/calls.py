@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, StateError
 from rapid.overlay.member import Endpoint, Member
 from rapid.transport.call_client import RECONNECT_PAUSE, Call, Link, LocalLink, RemoteLink
-from rapid.transport.call_frames import NAME_LIMIT, NOTICE, PAYLOAD_LIMIT, Message, Payload
+from rapid.transport.call_frames import HEAD_LIMIT, NAME_LIMIT, NOTICE, PAYLOAD_LIMIT, Message, Payload
 from rapid.transport.call_server import CallServer
 from rapid.transport.call_service import Handler, Service, UncopiedHandler
 from rapid.transport.mailbox import Mailbox
@@ -98,6 +98,7 @@ class Calls:
         service: str,
         payload: bytes,
         timeout: float | None = None,  # noqa: ASYNC109 - the error says whether the request was sent
+        head: bytes = b"",
     ) -> bytes:
         """Call a service of a member, which may be this one, and return the response.
 
@@ -105,12 +106,15 @@ class Calls:
         receiver refuses a request that has waited for its event loop for half of the timeout: the caller
         then learns in time that it was not executed, and an overloaded member does no work in vain.
 
+        ``head``, of at most ``HEAD_LIMIT`` bytes, arrives as the beginning of the payload. So calls to many
+        members can share one large payload.
+
         Raises:
             NotExecuted: The handler did not run; :class:`Overloaded` when a limit was reached.
             OutcomeUnknown: The handler may have run.
             ValueError: The payload exceeds ``PAYLOAD_LIMIT``.
         """
-        return bytes(await self.request_uncopied(to, service, payload, timeout))
+        return bytes(await self.request_uncopied(to, service, payload, timeout, head))
 
     async def request_uncopied(
         self,
@@ -118,15 +122,17 @@ class Calls:
         service: str,
         payload: bytes,
         timeout: float | None = None,  # noqa: ASYNC109 - the error says whether the request was sent
+        head: bytes = b"",
     ) -> Payload:
         """Like :meth:`request`, for a caller that copies a part of a large response itself."""
         if not isinstance(payload, bytes):
             raise TypeError(f"expected bytes as the payload, not {type(payload).__name__}")
-        if len(payload) > PAYLOAD_LIMIT:
+        assert len(head) <= HEAD_LIMIT, "it must fit in the first record"
+        if len(head) + len(payload) > PAYLOAD_LIMIT:
             raise ValueError(f"the payload has {len(payload)} bytes, and the limit is {PAYLOAD_LIMIT}")
         mailbox = self._caller_mailbox()
         max_wait = inf if timeout is None or timeout > _FOR_EVER else timeout / 2
-        call = Call(next(self._ids), to, _encode_name(service), payload, max_wait, mailbox)
+        call = Call(next(self._ids), to, _encode_name(service), payload, max_wait, mailbox, head)
         timer = None if timeout is None else mailbox.loop.call_later(timeout, self._expire, call, timeout)
         try:
             # checked again after posting, because the library's loop stops with the last member
