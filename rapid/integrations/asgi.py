@@ -255,7 +255,13 @@ class ShardMiddleware:
             marks = self._application or find_marks(
                 self._app, self._find_routes(), lambda path: path.startswith(self._key_prefix)
             )
-            await claim(stack, cluster, self._options["name"], marks)
+            try:
+                await claim(stack, cluster, self._options["name"], marks)
+            except SettingsError:
+                # after an error the member would only close, and the other application would lose a voter
+                with suppress(rapid.LeaveTimeout):
+                    await cluster.leave()
+                raise
         self._cluster, name = cluster, fingerprint(self._options["name"])
         self._tunnels = Tunnels(cluster.lease_client, f"asgi:tunnels:{name}")
         stack.push_async_callback(self._tunnels.close)

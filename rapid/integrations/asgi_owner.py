@@ -27,7 +27,7 @@ from rapid.integrations.asgi_messages import (
 from rapid.integrations.asgi_responses import record_response
 from rapid.integrations.asgi_streams import DONE, FAILED, MOVED, Remote
 from rapid.integrations.asgi_tunnels import Tunnel, Tunnels
-from rapid.work.guard import create_guarded_task, start_task
+from rapid.work.guard import create_guarded_task
 
 CLUSTER = "rapid_cluster"
 """The key of the member in the lifespan's state."""
@@ -198,7 +198,7 @@ class Owner:
         async def begin(has_events: bool) -> Send | None:
             if not caller.takes_stream(has_events) or early.done():
                 return None
-            stream = self._begin_stream(shard, scope, caller, task)
+            stream = self._begin_stream(shard, scope, caller, own[0])
             if isinstance(stream, bytes):
                 early.set_result(stream)
                 return await asyncio.Future()  # until the call cancels the application
@@ -206,10 +206,14 @@ class Owner:
             early.set_result(STREAM + str(self._cluster.endpoint).encode())
             return stream
 
-        recording = record_response(
-            self._app, scope, body, self._body_limit, caller.gone, caller.watch, begin
-        )
-        task = start_task(asyncio.get_running_loop(), recording)
+        async def run() -> bytes:
+            own.append(asyncio.current_task())  # an eager task runs before its creation has returned
+            return await record_response(
+                self._app, scope, body, self._body_limit, caller.gone, caller.watch, begin
+            )
+
+        own: list[Any] = []
+        task = create_guarded_task(run())
         try:
             await asyncio.wait([task, early], return_when=asyncio.FIRST_COMPLETED)
             return early.result() if early.done() else task.result()

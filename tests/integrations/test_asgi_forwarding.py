@@ -81,6 +81,7 @@ def add_routes(replica):  # noqa: C901 - one function for each route
     async def ticks(count: int, fails: bool = False):
         async def send():
             for _ in range(count):
+                events.append("tick")
                 yield b"data: 1\n\n"
                 await asyncio.sleep(1)
             assert not fails
@@ -227,6 +228,23 @@ async def test_a_request_that_accepts_events_is_ordinary_until_it_gets_some(netw
         await b.stop()
         assert [response.status_code for response in await requests] == [200, 200]
         assert b.events[2:5] == ["ended", "ended", "save"]
+
+
+@pytest.mark.parametrize("headers", [[], EVENTS])
+@virtual
+async def test_a_request_takes_no_step_after_the_lease_of_its_owner(network, headers):
+    async with pair(network) as (a, b, path):
+        # the application's own sleep is over when its loop goes on
+        route, query = ("ticks", b"count=9") if headers else ("wait", b"seconds=1")
+        request = connect(a, "http", f"{path}/x/{route}", headers, query_string=query)
+        await network.until(lambda: b.events[-1:] in (["begun"], ["tick"]))
+        network.suspend(b.cluster)
+        b.events.clear()
+        await asyncio.sleep(8)
+        network.resume(b.cluster)
+        await request.task
+        await asyncio.sleep(2)
+        assert not {"ended", "tick"} & set(b.events)
 
 
 @virtual

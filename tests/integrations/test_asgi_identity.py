@@ -1,5 +1,7 @@
 """Two applications in one directory never serve each other's requests; two versions of one do."""
 
+import asyncio
+
 import pytest
 from fastapi import APIRouter, FastAPI
 
@@ -34,13 +36,15 @@ async def stop(life):
 
 
 @virtual
-async def test_another_application_is_refused_and_another_version_is_not(network, tmp_path):
+async def test_another_application_is_refused_and_another_version_is_not(network, tmp_path, caplog):
     first, _ = await start(network, tmp_path, "chat.main", ["/rooms/{room}", "/rooms/{room}/old"])
     for module, paths in [("admin", ["/rooms/{room}"]), ("chat.main", ["/rooms/{room}/secrets"])]:
         life, answer = await start(network, tmp_path, module, paths)
         assert answer["type"] == "lifespan.startup.failed"
         with pytest.raises(rapid.SettingsError, match=f"another application .* {tmp_path}"):
             await life.task
+    await asyncio.sleep(10)
+    assert "quorum lost" not in caplog.text
     for module, paths, options in [
         ("chat.rooms", ["/rooms/{name}", "/rooms/{name}/new"], {}),
         ("renamed", ["/rooms/{room}/v2"], {"application": "chat"}),
