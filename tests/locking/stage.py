@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from math import inf
 
 import rapid
+from tests.worlds.bodies import sleeps
 
 
 @dataclass(eq=False)
@@ -58,16 +59,18 @@ class Stage:
         ]
         return runs[-1] if runs else None
 
-    async def use(self, hold, body, **options):
-        """Pause for each time of ``body`` under a lock."""
+    async def use(self, hold, pauses, body=sleeps, **options):
+        """Take a step after each of ``pauses``, under a lock."""
         network = self.network
+
+        def step():
+            hold.last_step = network.now
+
         hold.asked = network.now
         async with self.blocks[hold.member].hold(hold.name, limit=hold.limit, **options) as hold.held:
             hold.began = hold.last_step = network.now
             try:
-                for seconds in body:
-                    await asyncio.sleep(seconds)
-                    hold.last_step = network.now
+                await body(pauses, step)
             finally:
                 hold.ended = network.now
 

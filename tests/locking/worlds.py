@@ -1,7 +1,8 @@
 """Random worlds of locks: python -m tests.locking.worlds --seeds 0-4999 --jobs 2.
 
 Clients on every member hold, try, time out and cancel, while members crash, restart, leave, join, sleep and
-are cut off. The faults prefer the grantor and the holders, and often overlap.
+are cut off. Their bodies may swallow a cancellation, or start tasks. The faults prefer the grantor and the
+holders, and often overlap.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import rapid
 from rapid.testing import VirtualNetwork
 from tests.locking.stage import Hold, Stage
 from tests.worlds.__main__ import parse_seeds
+from tests.worlds.bodies import BODIES, SWALLOWING, sleeps, works_in_a_callback
 
 LIMITS = {"a": [1], "b": [1], "pair": [2], "mixed": [1, 3, 3]}
 ENDS = ("kill", "power", "leave")
@@ -35,6 +37,7 @@ class World(Stage):
         self.is_busy, self.clients = True, {}
         self.is_durable = network.seed % 4 == 3
         self.struck, self.events = set(), 0
+        self.body = Random(f"body {network.seed}").choice(BODIES)
 
     async def app(self, cluster):
         while not cluster.lease_client.closed and cluster.status.state is not rapid.MemberState.LEAVING:
@@ -58,11 +61,14 @@ class World(Stage):
                 continue
             name = random.choice(list(LIMITS))
             hold = Hold(member, name, random.choice(LIMITS[name]))
-            body, patience = [0.2] * random.choice([1, 1, 5, 40]), random.choice([None, None, 0, 0.01, 2])
+            pauses, patience = [0.2] * random.choice([1, 1, 5, 40]), random.choice([None, None, 0, 0.01, 2])
             self.holds.append(hold)
+            body = random.choice([sleeps, self.body])
             try:
                 async with asyncio.timeout(random.choice([None, None, None, 0.001, 0.02, 1])):
-                    await self.use(hold, body, timeout=patience)
+                    await self.use(
+                        hold, pauses, body, timeout=patience, cancel_tasks=body is works_in_a_callback
+                    )
             except (TimeoutError, rapid.LeaseLost, rapid.StateError) as error:
                 self.counts[type(error).__name__] += 1
                 hold.error = error
@@ -180,7 +186,10 @@ class World(Stage):
             await self.finish(await self.acquire(self.members[0], name, within=20))
         self.check()
         overruns = sum(member.stats["exclusive_overruns"] for member in self.members)
-        assert not overruns or self.counts.keys() & {"suspend", "sleep", "hang"}, "a body outlived its lease"
+        # a body that swallows its cancellation gets the next one only when the lease ends
+        may_overrun = self.counts.keys() & {"suspend", "sleep", "hang"} or self.body in SWALLOWING
+        assert may_overrun or not overruns, "a body outlived its lease"
+        self.counts[self.body.__name__] += 1
         self.counts["grants"] = sum(hold.held is not None for hold in self.holds)
 
 

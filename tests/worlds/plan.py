@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from math import inf
 from random import Random
+
+from tests.worlds.bodies import BODIES, SWALLOWING, sleeps
 
 WINDOW = 1 << 20
 """Bytes for each round trip that a transfer must reach to count as filling its link."""
@@ -28,6 +31,8 @@ class Work:
     """The block that its handlers call."""
     even: bool = False
     handoff_timeout: float = 10.0
+    body: Callable = sleeps
+    """How ``run`` waits between its steps."""
 
     @property
     def items(self):
@@ -114,7 +119,7 @@ def draw_plan(random: Random) -> Plan:
         )
         for name in ["report", "sweep"][: random.choice([0, 0, 0, 1, 1, 2])]
     ]
-    return Plan(
+    plan = Plan(
         members=random.choice([3, 3, 3, 4, 5]),
         seeds=random.choice([1, 3]),
         durable=random.random() < 0.25,
@@ -127,3 +132,11 @@ def draw_plan(random: Random) -> Plan:
         works=tuple(works),
         schedules=tuple(schedules),
     )
+    return replace(plan, works=tuple(_draw_body(work, random) for work in works))
+
+
+def _draw_body(work, random):
+    """A swallowed cancellation uses up the time of a hand-off, so only work without state has one."""
+    bodies = [body for body in BODIES if not (work.stateful and body in SWALLOWING)]
+    body = random.choice(bodies)
+    return replace(work, body=body, clean_up=0.0 if body in SWALLOWING else work.clean_up)

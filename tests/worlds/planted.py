@@ -10,10 +10,11 @@ import rapid
 from rapid.protocol.lease import own_lease, ownership
 from rapid.protocol.lease.drift import at_least
 from rapid.transport.calls import Calls
-from rapid.work import schedule
+from rapid.work import guard, schedule
 from rapid.work.handoff import HandOff
 from rapid.work.supervisor import Supervisor
 from rapid.work.transfer import Transfers
+from tests.worlds.bodies import swallows, works_in_a_callback
 
 
 def before(plant, owner, name, action):
@@ -41,6 +42,20 @@ def kept_items_are_denied(plant):
     """Begin: a member that still drains an item tells its next owner that it keeps none."""
     real = Supervisor.kept
     plant.setattr(Supervisor, "kept", lambda supervisor: real(supervisor)._replace(items=[]))
+
+
+def a_cancellation_is_sent_once(plant):
+    plant.setattr(guard.Watch, "is_cleaning_up", property(lambda watch: watch.has_heard))
+
+
+def tasks_of_callbacks_are_not_seen(plant):
+    real = guard.Guard.watches
+
+    def watches(self, task, *, is_being_created):
+        is_seen = task in self._watches or (is_being_created and asyncio.current_task() is not None)
+        return is_seen and real(self, task, is_being_created=is_being_created)
+
+    plant.setattr(guard.Guard, "watches", watches)
 
 
 def state_is_dropped(plant):
@@ -112,7 +127,13 @@ def has_slow_calls(plan):
     return plan.works[0].handle > 0.1
 
 
+def has_body(body):
+    return lambda plan: any(work.body is body for work in plan.works)
+
+
 PLANTED = [
+    Planted(a_cancellation_is_sent_once, "one owner", ["cut_off"], has_body(swallows)),
+    Planted(tasks_of_callbacks_are_not_seen, "one owner", ["cut_off"], has_body(works_in_a_callback)),
     Planted(hand_off_time_is_ignored, "one owner", ["end_the_slowest"], has_long_drain),
     Planted(kept_items_are_denied, "one owner", ["end_the_slowest"], has_long_drain),
     Planted(hands_off_while_it_works, "one owner", ["re_enter"], lambda plan: plan.works[0].drain),

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 from contextlib import AsyncExitStack
 from functools import partial
+from itertools import repeat
 from math import inf
 
 import rapid
+from tests.worlds.bodies import works_in_a_callback
 from tests.worlds.plan import Schedule
 
 STEP = 1.0
@@ -116,6 +118,7 @@ class Replica:
         given = (spec,) if spec.shards else (spec, None)
         options = {name: partial(function, *given) for name, function in functions.items()}
         options |= {"name": spec.name, "handoff_timeout": spec.handoff_timeout}
+        options["cancel_tasks"] = spec.body is works_in_a_callback
         if spec.shards:
             block = rapid.shards(self.cluster, spec.shards, even=spec.even, **options)
         else:
@@ -147,9 +150,7 @@ class Replica:
         self.ledger.runs(term, is_stateful=work.stateful)
         with self.ledger.working(term):
             try:
-                while True:
-                    await asyncio.sleep(STEP)
-                    self.ledger.step(term)
+                await work.body(repeat(STEP), partial(self.ledger.step, term))
             finally:
                 term.is_moving = True
                 self.world.on_move(term)

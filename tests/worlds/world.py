@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from math import inf
 
 import rapid
+from tests.worlds.bodies import SWALLOWING
 from tests.worlds.ledger import Ledger
 from tests.worlds.replica import Replica
 from tests.worlds.ticks import Ticks
@@ -74,8 +75,11 @@ class World:
                 limit,
             )
             self.ticks.check_gaps(schedule)
+        swallows = any(work.body in SWALLOWING for work in self.plan.works)
         for entry in self.network.events:
-            if entry.level >= logging.ERROR and not self.ledger.troubles.between(entry.time, entry.time):
+            if swallows and entry.event.startswith("exclusive work goes on after the lease"):
+                self.ledger.counts["swallowed cancellations"] += 1
+            elif entry.level >= logging.ERROR and not self.ledger.troubles.between(entry.time, entry.time):
                 self.ledger.violate("no error", f"{entry.who} logged {entry.event!r} at {entry.time:.3f}")
 
     def add_host(self):
