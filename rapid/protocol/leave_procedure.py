@@ -33,22 +33,28 @@ class LeaveProcedure:
     def __init__(self, context: Context, now: float, timeout: float | None = None) -> None:
         self._context = context
         self._agreed_at: int | None = None
+        self._is_unconfirmed = False
         self._attempts = 0
         self.due = now + (context.settings.leave_timeout if timeout is None else timeout)
 
     @property
     def agreed(self) -> bool:
-        return self._agreed_at is not None
+        return self._agreed_at is not None and not self._is_unconfirmed
 
     def announce(self, mine: Configuration, node_id: NodeId) -> None:
         """Send the leave request for this configuration, in which this member has ``node_id``."""
         announce(self._context.me, node_id, mine, self._context.outbox, self._attempts)
         self._attempts += 1
 
-    def decided(self, without_me: Configuration, now: float) -> None:
-        """Record the decided configuration that no longer contains this member."""
-        self._agreed_at = without_me.version
-        self.due = min(self.due, now + 2 * self._context.settings.probe_interval)
+    def decided(self, without_me: Configuration, now: float, *, is_needed: bool = False) -> None:
+        """Record the decided configuration that no longer contains this member.
+
+        ``is_needed``: the others cannot recover the decision without this member's stored vote, so the leave
+        counts as agreed only when another member knows it.
+        """
+        self._agreed_at, self._is_unconfirmed = without_me.version, is_needed
+        if not is_needed:
+            self.due = min(self.due, now + 2 * self._context.settings.probe_interval)
 
     def heard(self, version: int) -> bool:
         """Record that a member has this version, and return whether the wait is over."""

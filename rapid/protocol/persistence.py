@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
+from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.outputs import Save
 from rapid.protocol.parts import State
-from rapid.protocol.states import New
+from rapid.protocol.states import Departing, New
 
 
 class Persistence:
@@ -19,9 +20,13 @@ class Persistence:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._last: DurableState | None = None
+        self._left_epoch: Epoch | None = None
+        """The epoch in which a leave was decided that no other member is known to have learned."""
 
     def changes(self, state: State) -> Save | None:
         """Return the state to store now; None when it has not changed."""
+        if isinstance(state, Departing):
+            self._left_epoch = state.last_epoch
         present = None if isinstance(state, New) or self._context.has_left else self._describe(state)
         if present == self._last:
             return None
@@ -45,8 +50,10 @@ class Persistence:
                 configuration=arrival.configuration,
                 predecessors=arrival.predecessors,
             )
-        if state.epoch is not None:
-            agreement = state.epoch.agreement
+        if self._left_epoch is not None:
+            present = present._replace(configuration=self._left_epoch.configuration)
+        if (epoch := self._left_epoch or state.epoch) is not None:
+            agreement = epoch.agreement
             promised, voted = agreement.instance.promised, agreement.instance.voted
             proposal = None if voted[1] is None else agreement.proposals[voted[1]]
             return present._replace(promised=promised, voted=voted, proposal=proposal)

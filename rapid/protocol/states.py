@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from math import inf
 
 from rapid.overlay.member import Endpoint
+from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.join.join_attempt import JoinAttempt
 from rapid.protocol.join.join_timer import JoinTimer
 from rapid.protocol.join.rejoin_check import RejoinCheck
@@ -88,8 +89,10 @@ class Departing:
 
     epoch = attempt = timer = move = forcing = None
 
-    def __init__(self, leave: LeaveProcedure) -> None:
+    def __init__(self, leave: LeaveProcedure, last_epoch: Epoch | None = None) -> None:
         self.leave = leave
+        self.last_epoch = last_epoch
+        """The epoch of the decision, if the state file must keep its votes until then."""
 
     @property
     def due(self) -> float:

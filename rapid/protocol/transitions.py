@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace
 
+from rapid.consensus.quorum import classic_quorum
 from rapid.consensus.statements import FAST, NO_RANK
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
@@ -378,10 +379,15 @@ def on_removed(parts: Parts, state: Membership, without_me: Configuration, now: 
     """Handle a configuration without this member: it has left, moved to another cluster, or was evicted."""
     context = parts.context
     if state.leave is not None:
-        context.has_left = True
+        mine = state.configuration
+        staying = sum(without_me.participant(voter) is not None for voter in mine.voters)
+        is_needed = (
+            context.options.durable and state.epoch.votes and 0 < staying < classic_quorum(mine.voter_count)
+        )
+        context.has_left |= not is_needed
         stop(parts, now)
-        state.leave.decided(without_me, now)
-        parts.state = Departing(state.leave)
+        state.leave.decided(without_me, now, is_needed=is_needed and not context.has_left)
+        parts.state = Departing(state.leave, None if context.has_left else state.epoch)
         return
     if state.has_arrived:
         complete_move(parts, state, now)
