@@ -15,7 +15,6 @@ from typing import Any, Protocol
 from rapid.runtime.lease import Lease
 from rapid.work import steps
 from rapid.work.steps import Result, Task, guards
-from rapid.work.steps import start_task as start_task
 
 CANCELLATION_TURNS = 8
 """Turns of the event loop in which a cancellation reaches a task from its parent."""

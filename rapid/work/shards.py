@@ -72,9 +72,9 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         successor_timeout: Seconds for which the last owner of a shard keeps its saved state, waiting for
             another member to enter the block. Set it to keep state through a reload. By default the owner
             waits 1 s, and only if other members stay in the cluster.
-        cancel_tasks: Whether a lapsed lease cancels every task that the functions have created. By default it
-            cancels only the tasks that they wait for, as in a task group. Other tasks go on, because they may
-            serve the whole process, like those of a connection pool.
+        cancel_tasks: Whether every task that the functions have started ends when the lease lapses or the
+            shard moves. By default only the tasks that they wait for do, as in a task group. Other tasks go
+            on, because they may serve the whole process, like those of a connection pool.
 
     Raises:
         SettingsError: An argument is not valid.

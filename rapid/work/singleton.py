@@ -92,7 +92,8 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         hung_after: Seconds for which the event loop may be blocked before the member stops being ready.
         move_when_hung: Whether such a hang also moves the work to another member.
         successor_timeout: Seconds for which saved state waits when no other member has entered the block.
-        cancel_tasks: Whether tasks that the functions do not wait for are cancelled when the lease lapses.
+        cancel_tasks: Whether tasks that the functions do not wait for are cancelled when the lease lapses or
+            the singleton moves.
 
     Raises:
         SettingsError: An argument is not valid.
