@@ -116,6 +116,8 @@ class Nemesis:
         self, random: Random, weights: dict[str, float], intensity: float, longest: float
     ) -> None:
         """Schedule the times and kinds of faults. Victims are drawn later, by the state of the cluster."""
+        if not _ENDING.isdisjoint(weights):
+            self._require_programs(self._targets)
         if self._keeps_quorum and not _DISABLING.isdisjoint(weights):
             self._require_spare_member()
         # a duration is longest * u * u, with the mean longest / 3
@@ -235,7 +237,14 @@ class Nemesis:
         }
         for problem in filter(problems.get, problems):
             raise SettingsError("faults", f"{fault!r} {problem}")
-        return replace(fault, hosts=self._name(fault.hosts), to=self._name(fault.to))
+        fault = replace(fault, hosts=self._name(fault.hosts), to=self._name(fault.to))
+        self._require_programs(_name_victims(fault) if fault.kind in _ENDING else [])
+        return fault
+
+    def _require_programs(self, names: list[str]) -> None:
+        """Refuse to end a process that the network cannot start again."""
+        for name in names:
+            self._network._program(self._network._host(name))
 
     def _name(self, hosts: Located | Iterable[Located] | None) -> str | list[str] | None:
         if hosts is None:

@@ -35,7 +35,11 @@ async def await_health(
 
 def _find_problems(network: VirtualNetwork, members: list[str]) -> Iterator[str]:
     # a program that has ended by itself is not waited for
-    hosts = {host.machine.name: host for host in map(network._host, members) if network._is_running(host)}
+    hosts = {
+        host.machine.name: host
+        for host in map(network._host, members)
+        if network._is_running(host) or host.process.read_status()
+    }
     statuses = {name: network.status(name) for name in hosts}
     views = {status.view.digest for status in statuses.values() if status and status.view}
     for name, status in statuses.items():
@@ -43,7 +47,7 @@ def _find_problems(network: VirtualNetwork, members: list[str]) -> Iterator[str]
             yield f"{name} has no member"
         elif status.view is None or not status.is_ready:
             yield f"{name} is not ready: {status.state}" + (f" ({status.reason})" if status.reason else "")
-        elif not network._program(hosts[name])._is_started:
+        elif network._is_running(hosts[name]) and not network._program(hosts[name])._is_started:
             yield f"{name} has not finished its start-up"
         elif len(views) > 1 or not all(map(network.status, status.view.endpoints)):
             names = ",".join(map(network.name, status.view.endpoints))

@@ -553,7 +553,7 @@ class VirtualNetwork(Network):
         weights, own = read_kinds(kinds)
         if members is None:
             members = [one for host, one in self._programs.items() if self._is_running(host)]
-        if not (targets := [self.name(self._program(self._host(one))) for one in each_of(members)]):
+        if not (targets := [self.name(one) for one in each_of(members)]):
             raise SettingsError("members", "there is none; start them with start(), launch() or serve()")
         call = len(self._nemeses)
         self._nemeses.append(nemesis := Nemesis(self, seconds, targets, own, keeps_quorum=keep_quorum))
