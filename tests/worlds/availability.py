@@ -35,7 +35,7 @@ class Availability:
         return Availability(*(a + b for a, b in zip(vars(self).values(), vars(other).values(), strict=True)))
 
     def __str__(self):
-        stays = f"{median(self.stays):.1f} s, at most {max(self.stays):.1f} s" if self.stays else "never"
+        stays = f"{median(self.stays):.1f} s, at most {max(self.stays):.1f} s" if self.stays else "0 s"
         return (
             f"a faulty member stayed {stays}; {self.evictions} healthy members were removed, "
             f"{self.interruptions} healthy owners interrupted; {self.healed} of {self.runs} healed unaided"

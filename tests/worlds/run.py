@@ -8,13 +8,14 @@ import tempfile
 import time
 import traceback
 from collections import Counter
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
 import rapid
 from rapid.testing import VirtualNetwork
+from tests.worlds.availability import Availability, measure
 from tests.worlds.plan import draw_plan
 from tests.worlds.story import Story
 from tests.worlds.world import Stuck, World
@@ -34,6 +35,7 @@ class Outcome:
     seconds: float
     cpu: float
     timeline: str
+    availability: Availability
 
     @property
     def promises(self):
@@ -42,17 +44,28 @@ class Outcome:
 
     def __str__(self):
         verdict = "; ".join(f"{promise} {dict(self.violations[::-1])[promise]}" for promise in self.promises)
-        return f"seed {self.seed} {self.digest} [{', '.join(self.told)}]: {verdict or 'ok'}"
+        return (
+            f"seed {self.seed} {self.digest} [{', '.join(self.told)}]: {verdict or 'ok'}; {self.availability}"
+        )
+
+
+@contextmanager
+def silenced_log():
+    """Keep the library's log from the terminal. The timeline has its events."""
+    logger = logging.getLogger("rapid")
+    disabled, logger.disabled = logger.disabled, True
+    try:
+        yield
+    finally:
+        logger.disabled = disabled
 
 
 def run_seed(seed, *, with_timeline=False, only=None):
     began, plan = time.process_time(), draw_plan(Random(f"plan {seed}"))
     network = VirtualNetwork(
-        rapid.Settings.lan(lease=plan.lease), seed=seed, eager=plan.eager, time_limit=600
+        rapid.Settings.lan(lease=plan.lease), seed=seed, eager=plan.eager, time_limit=600, shrink=False
     )
-    logger = logging.getLogger("rapid")
-    disabled, logger.disabled = logger.disabled, True  # the timeline has its events
-    with tempfile.TemporaryDirectory(dir=MEMORY) as folder:
+    with tempfile.TemporaryDirectory(dir=MEMORY) as folder, silenced_log():
         world = World(network, plan, Path(folder))
         story, violations, counts, details = Story(world), [], Counter(), ""
 
@@ -70,11 +83,19 @@ def run_seed(seed, *, with_timeline=False, only=None):
             violations.append(("no error", f"at {network.now:.3f} s: {error!r:.300}"))
             error.__notes__.pop()
             details = "".join(traceback.format_exception(error))
-        finally:
-            logger.disabled = disabled
     timeline = f"{plan}\n{network.timeline()}\n{details}" if with_timeline else ""
     counts.update(story.told)
+    availability = measure(network, healed="work resumes" not in dict(violations))
     cpu = time.process_time() - began
     return Outcome(
-        seed, violations, network.digest, story.told, counts, plan.members, network.now, cpu, timeline
+        seed,
+        violations,
+        network.digest,
+        story.told,
+        counts,
+        plan.members,
+        network.now,
+        cpu,
+        timeline,
+        availability,
     )

@@ -37,7 +37,7 @@ class Story:
             self.cut_off: 3,
             self.suspend: 2,
             self.block: 1,
-            self.slow_down: 1,
+            self.disturb_links: 1,
             self.lose_the_quorum: 1,
             self.restart_all: 1,
             self.restart_the_seed_unseen: 3 if self.plan.seeds == 1 else 1,
@@ -151,12 +151,11 @@ class Story:
         schedule = self.random.choice(self.plan.schedules)
         owner = self.world.replicas.get(str(replica.find_owner(schedule.name, None)), replica)
         seconds = self.random.choice([-3600, -7, -1, 1, 7, 30 * 86400])
-        self.network.jump(owner.host, seconds)
-        self.world.ticks.compare_clocks()
-        await self._sleep(0, 3)
-        if self.random.random() < 0.5:
-            await self.re_enter(owner, schedule)
-        self.network.jump(owner.host, -seconds)
+        with self.network.jump(owner.host, seconds):
+            self.world.ticks.compare_clocks()
+            await self._sleep(0, 3)
+            if self.random.random() < 0.5:
+                await self.re_enter(owner, schedule)
 
     # faults
 
@@ -219,12 +218,10 @@ class Story:
         with self.world.trouble(victim) as trouble:
             trouble.hides_until = inf
             way = self.random.choice(["both", "both", "inward", "outward"])
-            if way == "both":
-                self.network.partition(victim.host)
-            else:
-                self.network.cut(*((None, victim.host) if way == "inward" else (victim.host, None)))
-            await self._endure(victim, trouble, changing)
-            self._heal(trouble)
+            ends = (None, victim.host) if way == "inward" else (victim.host, None)
+            with self.network.isolate(victim.host) if way == "both" else self.network.cut(*ends):
+                await self._endure(victim, trouble, changing)
+            trouble.hides_until = self.network.now
             await self._recover(changing)
 
     def _heal(self, trouble):
@@ -262,16 +259,17 @@ class Story:
             await asyncio.sleep(seconds)
             await self._recover(changing)
 
-    async def slow_down(self, victim):
-        changing, usual = await self._with_a_change(victim), self.plan.latency
-        # late answers to its probes may make the victim report others
-        with self.world.trouble(victim, is_wide=True) as trouble:
-            trouble.hides_until = inf
-            self.network.link(victim.host, None, latency=(0.1, self.random.choice([0.3, 1.5])))
-            await self._sleep(2, 6)
-            self.network.link(victim.host, None, latency=(usual / 2, usual))
-            self._heal(trouble)
-            await asyncio.sleep(1.5)
+    async def disturb_links(self, victim):
+        """Links lose packets, are slow or are cut, several at once."""
+        changing, hosts = await self._with_a_change(victim), [one.host for one in self.world.workers]
+        # late answers to its probes may make a victim report others
+        with self.world.trouble(*self.world.workers, is_wide=True) as trouble:
+            trouble.hides_until, kinds = inf, {"loss": 2, "slow": 2, "cut": 1}
+            await self.network.inject_faults(
+                6, kinds=kinds, members=hosts, intensity=3, longest=12, keep_quorum=False, recovery=0
+            )
+            await asyncio.sleep(7)  # TCP's timeouts have grown meanwhile
+            trouble.hides_until = self.network.now
             await self._recover(changing)
 
     async def lose_the_quorum(self, replica):

@@ -1,0 +1,59 @@
+"""All blocks together keep their promises under the test kit's random faults, which find planted bugs."""
+
+from __future__ import annotations
+
+import re
+import sys
+
+import pytest
+
+from rapid.messaging.inbox import Inbox
+from rapid.protocol.lease import ownership
+from tests.support.processes import run_command
+from tests.worlds import planted
+from tests.worlds.__main__ import ROOT
+from tests.worlds.crossed.run import run_seed
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_crossed_world_keeps_all_promises(seed) -> None:
+    outcome = run_seed(seed)
+    hint = f"python -m tests.worlds --crossed --timeline --seeds {seed}"
+    assert not outcome.violations, f"{outcome}\nto shrink it: {hint}"
+
+
+@pytest.mark.verify
+def test_many_crossed_worlds_keep_all_promises() -> None:
+    options = ["--crossed", "--seeds", "100-599", "--jobs", "2", "--replay", "20"]
+    ran = run_command(sys.executable, "-m", "tests.worlds", *options, cwd=ROOT, check=False)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    for occurrence in ("states moved", "turns: lock", "calls: NotExecuted", "calls: OutcomeUnknown"):
+        assert re.search(f"{occurrence} [1-9]", ran.stdout), f"no world had {occurrence}"
+
+
+def old_leases_are_not_waited_for(plant):
+    plant.setattr(ownership, "at_least", lambda seconds: 0.0)
+    plant.setattr(ownership, "at_least_there", lambda seconds: 0.0)
+
+
+def gaps_are_not_told(plant):
+    plant.setattr(Inbox, "_add_gap", lambda *_: None)
+
+
+@pytest.mark.verify
+@pytest.mark.parametrize(
+    ("bug", "promise"),
+    [
+        (old_leases_are_not_waited_for, "one owner"),
+        (gaps_are_not_told, "messages"),
+        (planted.an_earlier_state_is_sent, "stale state"),
+        (planted.an_unknown_outcome_counts_as_a_refusal, "not executed"),
+    ],
+)
+def test_a_planted_bug_breaks_its_promise(bug, promise) -> None:
+    for seed in range(60):
+        with pytest.MonkeyPatch.context() as plant:
+            bug(plant)
+            if promise in run_seed(seed).promises:
+                return
+    raise AssertionError(f"{bug.__name__} survived 60 worlds")

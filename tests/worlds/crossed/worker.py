@@ -1,0 +1,168 @@
+"""The program of a crossed world. Handlers and ticks take locks, holders call shards, and ticks publish."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+
+import rapid
+
+BLOCKS = ("messages", "locks", "shards", "singleton", "schedule")
+SHARDS = 4
+
+
+class Worker:
+    """One run of the program. Each block lives in a task of its own, so that it can be entered again."""
+
+    def __init__(self, world, address):
+        self.world, self.oracle, self.random = world, world.oracle, world.network.random
+        self.address, self.name = address, f"{world.network.name(address)}.{world.starts[address]}"
+        self.cluster = None
+        self.blocks, self.stays, self.turns = {}, {}, {}
+        self.sent = 0
+        self.heard, self.told = {}, set()
+        """The last message of each sender, and the senders for which ``missed`` was called since."""
+
+    def __str__(self):
+        return self.name
+
+    async def run(self, **options):
+        async with rapid.Cluster(self.address, **options) as self.cluster, asyncio.TaskGroup() as tasks:
+            for kind in BLOCKS:
+                tasks.create_task(self._keep(kind))
+            tasks.create_task(self._use())
+
+    async def _keep(self, kind):
+        while True:
+            self.stays[kind] = asyncio.Event(), asyncio.create_task(self._stay(kind))
+            try:
+                await self.stays[kind][1]
+            except asyncio.CancelledError:
+                if asyncio.current_task().cancelling():
+                    raise
+            await self._pause(0, 0.05, 1)
+
+    async def _stay(self, kind):
+        await asyncio.sleep(0)  # an eager task would not find its event yet
+        async with self._create_block(kind) as self.blocks[kind]:
+            try:
+                await self.stays[kind][0].wait()
+            finally:
+                del self.blocks[kind]
+
+    def _create_block(self, kind):
+        cluster, plan = self.cluster, self.world.plan
+        match kind:
+            case "messages":
+                self.heard, self.told = {}, set()
+                return rapid.messages(
+                    cluster, "news", self._listen, missed=lambda: self.told.update(self.heard)
+                )
+            case "locks":
+                return rapid.locks(cluster)
+            case "singleton":
+                return rapid.singleton(cluster, self._lead, name="leader", exclusive=True)
+            case "schedule":
+                return rapid.schedule(cluster, self._tick, every=3, at_least_once=plan.at_least_once)
+        functions = {"handle": self._handle, "save": self._save, "restore": self._restore}
+        drain = self._drain if plan.drain else None
+        return rapid.shards(cluster, SHARDS, self._consume, drain=drain, even=plan.even, **functions)
+
+    def _pause(self, *seconds):
+        return asyncio.sleep(self.random.choice(seconds))
+
+    # exclusive work
+
+    async def _lead(self, token):
+        turn, _ = self.oracle.begin("singleton", self, token)
+        while True:
+            await asyncio.sleep(0.5)
+            self.oracle.step(turn)
+            self.oracle.counts["steps of the leader"] += 1
+
+    async def _tick(self, tick, token):
+        turn, _ = self.oracle.begin("schedule", self, token)
+        self.oracle.tick(tick, turn)
+        await self.random.choice([self.lock, self.call, self.publish])()
+        self.oracle.step(turn)
+
+    async def _restore(self, shard, state):
+        self.turns[shard], before = self.oracle.begin(f"shard {shard}", self, self.cluster.lease.token)
+        self.oracle.restore(self.turns[shard], before, state)
+
+    async def _consume(self, shard, token):
+        self.oracle.step(turn := self.turns[shard], resumes=True)
+        while True:
+            await asyncio.sleep(0.9)
+            self.oracle.step(turn)
+
+    async def _drain(self, shard, token):
+        await asyncio.sleep(self.world.plan.drain)
+        self.oracle.step(self.turns[shard])
+
+    async def _save(self, shard):
+        self.oracle.step(turn := self.turns.pop(shard))
+        return b"%d" % turn.number
+
+    async def _handle(self, shard, payload, token):
+        self.oracle.handle(payload)
+        self.oracle.step(turn := self.turns[shard])
+        if self.world.is_busy and self.random.random() < 0.3:
+            await self.lock("inner")
+        await self._pause(0, 0.05, 0.3)
+        self.oracle.step(turn)
+        return payload
+
+    async def _listen(self, sender, payload):
+        if payload.isdigit():
+            self.oracle.handle(payload)
+            return payload
+        name, number = payload.decode().split()
+        last = self.heard.get(name, int(number) - 1)
+        if int(number) <= last or (int(number) > last + 1 and name not in self.told):
+            self.oracle.violate("messages", f"{self} gets {number} after {last} of {name}")
+        self.heard[name] = int(number)
+        self.told.discard(name)
+        self.oracle.counts["messages"] += 1
+        return None
+
+    # what clients do; some give up at any point
+
+    async def _use(self):
+        while self.world.is_busy:
+            await self._pause(0.1, 0.5, 1.5)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self.random.choice([None, None, None, 0.0005, 0.002, 0.1])):
+                    await self.random.choice([self.lock, self.call, self.publish, self._ask])()
+
+    async def lock(self, name=None, patience=None):
+        if (locks := self.blocks.get("locks")) is None:
+            return False
+        name, patience = name or self.random.choice("ab"), patience or self.random.choice([0, 1, 3])
+        with suppress(rapid.LeaseLost, rapid.WaitTimeout, rapid.StateError):
+            async with locks.hold(name, timeout=patience) as held:
+                turn, _ = self.oracle.begin(f"lock {name}", self, held.token)
+                for _ in range(self.random.choice([1, 1, 3, 10]) if name in ("a", "b") else 1):
+                    await asyncio.sleep(0.2)
+                    self.oracle.step(turn)
+                if name in ("a", "b") and self.random.random() < 0.3:
+                    await self.call()
+                    self.oracle.step(turn)
+            return True
+        return False
+
+    async def call(self, shard=None):
+        shard = self.random.randrange(SHARDS) if shard is None else shard
+        block = self.blocks.get("shards")
+        return block is not None and await self.oracle.call(partial(block.call, shard, timeout=25))
+
+    async def _ask(self):
+        if (peers := self.blocks.get("messages")) and peers.members:
+            await self.oracle.call(partial(peers.call, self.random.choice(peers.members)))
+
+    async def publish(self):
+        if peers := self.blocks.get("messages"):
+            with suppress(rapid.StateError):
+                peers.publish(f"{self} {self.sent}".encode())
+                self.sent += 1
