@@ -5,11 +5,9 @@
 
 import asyncio
 import itertools
-from contextlib import suppress
 
 import pytest
 
-import rapid
 from rapid.integrations.asgi import ShardMiddleware
 from rapid.testing import virtual
 
@@ -94,30 +92,6 @@ class World:
             self.echoed[who] = self.network.now
             await asyncio.sleep(random.uniform(0, 4))
 
-    async def strike(self, victim, other):
-        network, random = self.network, self.network.random
-        match random.choice(["crash", "leave", "partition", "cut", "suspend", "join"]):
-            case "crash":
-                await network.crash(victim, silent=random.random() < 0.5)
-            case "leave":
-                with suppress(rapid.LeaveTimeout):
-                    await victim.leave()
-                await network.crash(victim)
-            case "partition":
-                network.partition(victim)
-            case "cut":
-                network.cut(victim, other)
-            case "suspend":
-                network.suspend(victim)
-            case "join":
-                await network.add(app=self.serve)
-        await asyncio.sleep(random.uniform(0.5, 20))
-        network.heal()
-        network.resume(victim)
-        if victim not in network.members:
-            await network.add(app=self.serve)
-        await network.until(lambda: all(m.view.size == len(network.members) for m in network.members), 120)
-
 
 @virtual(seeds=2)
 async def test_a_forwarded_websocket_is_whole_until_it_is_closed(network):
@@ -125,8 +99,7 @@ async def test_a_forwarded_websocket_is_whole_until_it_is_closed(network):
     network.link(latency=(0.001, network.random.choice([0.002, 0.05])))
     await network.start(4, app=world.serve)
     await asyncio.sleep(6)
-    while network.now < FAULTY:
-        await world.strike(*network.random.sample(network.members, 2))
+    await network.inject_faults(FAULTY)
     before = next(world.numbers)
     await asyncio.sleep(CALM)
     assert world.problem is None

@@ -17,7 +17,7 @@ from rapid.testing import VirtualNetwork, virtual
 
 FAULTY, CALM = 40.0, 60.0
 """Seconds with faults, and seconds for the consequences."""
-FAULTS = ["crash", "leave", "cut and leave", "partition", "cut", "suspend", "block"]
+FAULTS = ["crash", "power_off", "restart", "partition", "cut", "suspend", "block", "loss"]
 TOLD_WITHIN = 30.0
 """Seconds after which a listener that runs has a message of a member of its view, or was told."""
 
@@ -37,7 +37,9 @@ class Block:
     @property
     def excused(self):
         """Seconds for which this listener may have stood still, or worked off earlier messages."""
-        return self.world.stopped[self.cluster] + self.delay * len(self.events)
+        pauses = (one for one in self.world.network.faults if one.kind in ("suspend", "block"))
+        stopped = sum(one.ended - one.began for one in pauses if str(self.cluster.endpoint) in one.hosts)
+        return stopped + self.delay * len(self.events)
 
     async def handle(self, sender, payload):
         self.events.append((self.world.network.now, *map(int, payload.split()[:2])))
@@ -95,13 +97,13 @@ class Block:
 
 
 class World:
-    def __init__(self, network, faults=FAULTS):
-        self.network, self.faults, self.blocks = network, faults, []
+    def __init__(self, network, faults=(*FAULTS, "long_cut", "cut_and_leave")):
+        self.network, self.blocks = network, []
+        self.faults = [getattr(self, kind, kind) for kind in faults]
         # the overflows of bursts call missed so often that they would hide a call that is lacking
         self.bursts = network.random.choice([[1], [1, 1, 1, 20]])
         self.seen = defaultdict(list)
         """For a listener and a sender, the times at which the sender was in the listener's view."""
-        self.stopped = defaultdict(float)
 
     async def watch_views(self):
         while True:
@@ -119,42 +121,27 @@ class World:
                 await Block(self, cluster).run(until if until < FAULTY else inf)
                 await asyncio.sleep(random.uniform(0, 3))
 
-    async def strike(self, victim, other):
-        network, random = self.network, self.network.random
-        match random.choice(self.faults):
-            case "crash":
-                await network.crash(victim, silent=random.random() < 0.5)
-            case "leave" | "cut and leave" as fault:
-                if fault != "leave":
-                    network.cut(victim, other)
-                    await asyncio.sleep(random.uniform(0, 8))
-                with suppress(rapid.LeaveTimeout):
-                    await victim.leave()
-            case "partition":
-                network.partition(victim)
-            case "cut":
-                network.cut(victim, other)
-                await asyncio.sleep(random.choice([0, 1.5 * TOLD_WITHIN]))
-            case "suspend":
-                self.stopped[victim] += 15
-                network.suspend(victim)
-            case "block":
-                self.stopped[victim] += 12
-                network.block(victim, random.uniform(0, 12))
-        await asyncio.sleep(random.uniform(0.5, 15))
-        network.heal()
-        network.resume(victim)
-        if victim not in network.members:
-            await network.add(app=self.app)
+    async def long_cut(self, address, seconds):
+        with self._cut_one_link(address):
+            await asyncio.sleep(1.5 * TOLD_WITHIN)
+
+    async def cut_and_leave(self, address, seconds):
+        with self._cut_one_link(address):
+            await asyncio.sleep(seconds)
+            # the kit does not know that this fault costs a vote
+            if len(members := self.network.members) == 5 and all(one.view.size == 5 for one in members):
+                (await self.network.stop(address)).end()
+
+    def _cut_one_link(self, address):
+        others = [one for one in self.network.members if str(one.endpoint) != address]
+        return self.network.cut(address, self.network.random.choice(others))
 
     async def run(self):
         network = self.network
         network.link(latency=(0.001, network.random.choice([0.002, 0.1])))
         await network.start(5, app=self.app)
         watching = asyncio.create_task(self.watch_views())
-        while network.now < FAULTY:
-            await self.strike(*network.random.sample(network.members, 2))
-            await asyncio.sleep(network.random.uniform(0, 8))
+        await network.inject_faults(FAULTY, kinds=self.faults, intensity=1)
         await asyncio.sleep(CALM)
         watching.cancel()
         staying = [one for one in self.blocks if one.ended == inf and one.cluster in network.members]
@@ -196,12 +183,12 @@ def hide(words):
         (repeat_batches, FAULTS),
         (hide("did not arrive"), FAULTS),
         (hide("too slow"), FAULTS),
-        (hide("is silent"), ["cut"]),
-        (hide("farewell"), ["cut and leave"]),
+        (hide("is silent"), ["long_cut"]),
+        (hide("farewell"), ["cut_and_leave"]),
     ],
 )
 def test_a_planted_bug_is_found(plant, faults, monkeypatch):
     plant(monkeypatch)
     with pytest.raises(AssertionError, match="silent gap|out of order"):  # noqa: PT012 - any seed may fail
         for seed in range(40):
-            VirtualNetwork(seed=seed).run(lambda network: World(network, faults).run())
+            VirtualNetwork(seed=seed, shrink=False).run(lambda network: World(network, faults).run())
