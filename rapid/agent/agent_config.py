@@ -49,6 +49,8 @@ class AgentConfig:
     bootstrap_expect: int = 1
     cluster_id: str | None = None
     cluster_name: str = ""
+    trim_cluster_name: bool = False
+    """Whether a name from an argument or a variable has lost the spaces at its ends, as in 0.2.0."""
     state: str | None = None
     rejoin: bool = True
     merge: bool | None = None

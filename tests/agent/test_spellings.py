@@ -203,6 +203,17 @@ async def test_a_member_resumes_whether_its_release_trimmed_the_name_or_not(read
     assert read(RAPID_CLUSTER_NAME="orders ", RAPID_STATE=state)[0].cluster_name == stored
 
 
+def test_an_option_trims_the_cluster_name_and_the_warning_names_it(read):
+    found, warned = read("--cluster-name", " orders ")
+    assert (found.cluster_name, "--trim-cluster-name" in warned) == (" orders ", True)
+    trimmed = AgentConfig(cluster_name="orders", trim_cluster_name=True)
+    assert read("--cluster-name", " orders ", "--trim-cluster-name") == (trimmed, "")
+    found, warned = read("--trim-cluster-name", file='cluster_name = " orders "')
+    assert (found.cluster_name, "--trim-cluster-name" in warned) == (" orders ", False)
+    assert read(RAPID_CLUSTER_NAME=" orders ", file="trim_cluster_name = true") == (trimmed, "")
+    assert read("--no-trim-cluster-name", RAPID_TRIM_CLUSTER_NAME="1")[0].cluster_name == " orders "
+
+
 def test_a_file_that_has_the_typed_path_stays_in_use(read, tmp_path):
     clean, typed = tmp_path / "state", tmp_path / "state\n"
     assert read(RAPID_STATE=str(typed)) == (AgentConfig(state=str(clean)), "")
