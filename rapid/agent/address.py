@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 from ipaddress import ip_address
+from typing import NamedTuple
+from urllib.parse import quote
 
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint
@@ -31,6 +33,25 @@ def admin_endpoint(text: str) -> Endpoint:
         except EndpointError as problem:
             raise EndpointError(f"{problem}, or a port alone for {LOOPBACK}") from None
     return Endpoint.checked(LOOPBACK, int(port))
+
+
+class AdminUrl(NamedTuple):
+    """Where a client finds an admin endpoint. ``prefix`` is the path under which it is mounted, if any."""
+
+    at: Endpoint
+    prefix: str = ""
+    is_secure: bool = False
+
+
+def admin_url(text: str) -> AdminUrl:
+    """Parse an address as :func:`admin_endpoint` does, or any URL. Raises :class:`EndpointError`."""
+    url = re.fullmatch(r"(?is)(https?)://([^/?#]*)([^?#]*).*", unquote(text))
+    if url is None:
+        return AdminUrl(admin_endpoint(text))
+    is_secure, host = url[1].lower() == "https", url[2]
+    has_port = re.search(r"(^|:)\d+$", host)
+    at = admin_endpoint(host if has_port else f"{host}:{443 if is_secure else 80}")
+    return AdminUrl(at, quote(url[3].rstrip("/"), safe="/%:@"), is_secure)
 
 
 def is_token(text: str) -> bool:

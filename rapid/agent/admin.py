@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import asdict, fields, replace
 from datetime import datetime
+from math import inf
 from typing import Any, Protocol
 
 from starlette.applications import Starlette
@@ -39,7 +40,7 @@ from rapid.errors import (
 from rapid.integrations.health import Question, answer, problems
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.views.lock_status import LockStatus
-from rapid.views.status import MemberStatus
+from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import View, ViewChange
 from rapid.views.work_status import WorkStatus
 from rapid.work.schedule_status import ScheduleStatus
@@ -52,6 +53,10 @@ Exposition = Callable[[], tuple[bytes, str]]
 """Returns the metrics in a text format, and its content type."""
 ReadPlacement = Callable[[], Mapping[str, Any]]
 """Returns the items of each member. Raises :class:`StateError` when that cannot be read."""
+AskOthers = Callable[[Endpoint], Awaitable[Mapping[str, Any]]]
+"""Returns what other members know about an address: ``observers``, ``refusals`` and ``failures``."""
+RESUME = "retry: 50\nevent: resume\ndata: {}\n\n"
+"""Ends a stream whose client is to connect again at once, with ``Last-Event-ID``."""
 
 
 class AgentControl(Protocol):
@@ -79,6 +84,9 @@ class AgentControl(Protocol):
 class Admin:
     """Answers queries from the history and events of one member, and carries out commands."""
 
+    stream_seconds = inf
+    """The time after which an event stream ends, and has its client resume it."""
+
     def __init__(
         self,
         member: AgentControl,
@@ -87,6 +95,7 @@ class Admin:
         guard: AdminAccess,
         exposition: Exposition | None = None,
         placement: ReadPlacement | None = None,
+        ask_others: AskOthers | None = None,
     ) -> None:
         self._member = member
         self._record = record
@@ -94,11 +103,17 @@ class Admin:
         self._guard = guard
         self._exposition = exposition
         self._placement = placement
+        self._ask_others = ask_others
         self._work = WorkSurvey(member.survey_work, record.workers)
         self._streams = 0
         """The number of open event streams."""
         self._run = secrets.token_hex(4)
         """Distinguishes the event numbers of this process from those of an earlier one."""
+
+    @property
+    def state(self) -> MemberState:
+        """The member's state, as of the last recorded change."""
+        return self._record.state
 
     def application(self) -> Starlette:
         """Return the ASGI application. Every error response is a JSON object with the field ``error``."""
@@ -149,7 +164,7 @@ class Admin:
         view = self._record.view
         if view is None:
             advice = self._member.status.reason or "try again later"
-            return _error_response(503, f"no view yet: this agent is {self._record.state}; {advice}")
+            return _error_response(503, f"no view yet: this agent is {self.state}; {advice}")
         return JSONResponse(self._describe_view(view))
 
     async def view(self, request: Request) -> Response:
@@ -187,7 +202,10 @@ class Admin:
         except EndpointError as problem:
             return _error_response(400, str(problem))
         found = self._record.why(endpoint)
-        if found["member"] is None and not found["removals"] and not found["alerts"]:
+        is_unexplained = any(not (one["reports"] or one["left"]) for one in found["removals"])
+        if (found["member"] is None or is_unexplained) and self._ask_others is not None:
+            found |= await self._ask_others(Endpoint.parse(found["endpoint"]))
+        if not any(map(found.get, ("member", "removals", "alerts", "refusals", "failures"))):
             return _error_response(
                 404,
                 f"{endpoint} is not a member, and this agent remembers no removal of it; ask an agent that"
@@ -215,7 +233,7 @@ class Admin:
             return await self.members(request)
         if unknown := query.keys() - {"key", "port"}:
             return _error_response(400, f"unknown parameter {min(unknown)!r}: expected key or port")
-        port = query.get("port", str(request.scope["server"][1]))
+        port = query.get("port", str((request.scope.get("server") or ("", 0))[1] or 0))
         if not (port.isascii() and port.isdigit() and len(port) <= 5 and int(port) <= 65535):
             return _error_response(400, f"invalid port {port!r}: expected 0 to 65535")
         return JSONResponse(
@@ -291,8 +309,13 @@ class Admin:
             after = self._events.last
             for report in self._initial_reports():
                 yield self._event(after, report)
-        async for number, news in self._events.follow(after, HEARTBEAT):
+        clock = asyncio.get_running_loop().time
+        began = clock()
+        async for number, news in self._events.follow(after, min(HEARTBEAT, self.stream_seconds / 5 + 0.01)):
             yield ": alive\n\n" if news is None else self._event(number, news)
+            if clock() - began >= self.stream_seconds:
+                yield RESUME
+                return
 
     def _initial_reports(self) -> list[Report]:
         view = self._record.view
@@ -307,7 +330,7 @@ class Admin:
         return f"id: {self._run}-{number}\ndata: {json.dumps(report)}\n\n"
 
     def _answer(self, question: Question) -> JSONResponse:
-        state, view = self._record.state, self._record.view
+        state, view = self.state, self._record.view
         endpoint = None if view is None else self._member.endpoint
         status, body = answer(question, replace(self._member.status, state=state, view=view), endpoint)
         return JSONResponse(body, status)
@@ -323,7 +346,7 @@ class Admin:
             "leader": None if leader is None else str(leader.endpoint),
             "endpoint": str(self._member.endpoint),
             # the result of a command may be newer than the history
-            "state": self._record.state if view is self._record.view else self._member.status.state,
+            "state": self.state if view is self._record.view else self._member.status.state,
             **problems(self._member.status),
             "members": [
                 {
@@ -343,7 +366,7 @@ class Admin:
         except StateError:
             # the member does not listen yet
             who = {"endpoint": None, "node_id": None}
-        return {**who, "state": self._record.state}
+        return {**who, "state": self.state}
 
 
 class _EventStream(StreamingResponse):

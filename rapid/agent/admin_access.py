@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hmac import compare_digest
 
 from starlette.requests import Request
@@ -25,7 +25,9 @@ class AdminAccess:
     """
 
     loopback: bool
-    token: str | None = None
+    token: str | None = field(default=None, repr=False)
+    needs_token: bool = False
+    """Whether commands need the token on a loopback address too."""
 
     def foreign_host_problem(self, request: Request) -> str | None:
         """Return why the host of a request is rejected, or None when it is allowed."""
@@ -42,13 +44,19 @@ class AdminAccess:
             # the agent's token is trimmed, and a client may send it as it was typed
             given = request.headers.get("authorization", "").removeprefix("Bearer ").strip()
             if not compare_digest(given.encode(), self.token.encode()):
-                return 401, "wrong or missing token: set RAPID_ADMIN_TOKEN to the admin_token of the agent"
+                return 401, f"wrong or missing token: set RAPID_ADMIN_TOKEN to the {self._token_name}"
+        elif self.needs_token:
+            return 403, "commands are disabled: the application has given rapid.admin.Admin no token"
         elif not self.loopback:
             return 403, (
                 "commands are disabled: the agent can be reached from other hosts and has no admin_token; set"
                 " one, serve on a loopback address, or end the agent with SIGTERM"
             )
         return None
+
+    @property
+    def _token_name(self) -> str:
+        return "token of the application's Admin" if self.needs_token else "admin_token of the agent"
 
 
 BODY = 64 * 1024

@@ -154,7 +154,10 @@ def _quorums(facts: _Facts) -> Iterator[Finding]:
 _FAILURE_REMEDIES = {
     Failure.REFUSED: "No process listens there. Start it again, or check the address.",
     Failure.SILENT: "The host is down, the process is suspended, or a firewall keeps this command out.",
-    Failure.TLS: "Give this command the members' secret or certificates: see 'rapid status --help'.",
+    Failure.TLS: (
+        "Give this command the members' secret or certificates. If they use no TLS, give it neither, and"
+        " unset RAPID_SECRET."
+    ),
     Failure.BUSY: "Another client asks it more than ten times a second. Try again.",
     Failure.INVALID: "Give the address that the member listens on, not that of an HTTP port.",
 }
@@ -193,7 +196,7 @@ def _links(facts: _Facts) -> Iterator[Finding]:
         groups[hub, "both" if (target, source) in links else "out" if hub == source else "in"][other] = link
     for (hub, direction), group in groups.items():
         others, link = list_some(group), next(iter(group.values()))
-        error = f"({link['reason']}, for {_span(link['seconds'])}), although they run."
+        error = f"({link['reason']}, for {_span(link['seconds'])}), although the processes run."
         if direction == "both":
             text = f"{hub} cannot connect to {others}, nor the other way round {error}"
             remedy = "Check the firewalls and routes between them. Dropping one direction is enough for this."

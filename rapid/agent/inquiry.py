@@ -42,7 +42,7 @@ _SHAPE: dict[str, Any] = {
     "view_age": (*_NUMBER, type(None)),
     "unreachable": [{"endpoint": str, "seconds": _NUMBER, "reason": str, "calls_in": bool}],
     "refused_joiners": [{"endpoint": str, "age": _NUMBER, "reason": str, "observer": _TEXT, "source": _TEXT}],
-    "failures": [{"endpoint": str, "age": _NUMBER, "reason": _TEXT}],
+    "failures": [{"endpoint": str, "age": _NUMBER, "version": int, "reason": _TEXT, "observers": [str]}],
     "evictions": [{"age": _NUMBER, "reason": str}],
     "work": [{"kind": str, "name": str, "hung": bool, **_COUNTS}],
     "locks_held": [_LOCK],

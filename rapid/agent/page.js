@@ -13,16 +13,16 @@ const IDLE_MARK = "rapid.exclusive";  // a metadata key of the library, not of t
 const RETRY = 2000;       // milliseconds until the next attempt after the agent refused a request
 
 const HEALTH = {  // for each state of the agent: a title, a severity and advice
-  joining: ["Waiting for members", "wait", "This agent has no view yet: it joins through its seeds, or waits until enough"
+  joining: ["Waiting for members", "wait", "This member has no view yet: it joins through its seeds, or waits until enough"
     + " processes have found each other. If this lasts, check that the seeds run and can be reached."],
   healthy: ["Healthy", "good", ""],
-  quorum_lost: ["Quorum lost", "bad", "This agent cannot reach a majority, so no member can join or be removed. Restart the"
+  quorum_lost: ["Quorum lost", "bad", "This member cannot reach a majority, so no member can join or be removed. Restart the"
     + " failed members or repair the network. Only if they are gone for good, run “rapid force-new-cluster”."],
-  evicted: ["Rejoining", "wait", "The other members removed this agent, and it joins again by itself. If this recurs, check"
-    + " its network and load, and run “rapid why” on another agent."],
-  merging: ["Merging", "wait", "This agent moves to a larger cluster. There is nothing to do."],
-  leaving: ["Leaving", "wait", "This agent leaves the cluster and exits. There is nothing to do."],
-  closed: ["Stopped", "bad", "This agent is no longer a member, and does not join again. Start it again."],
+  evicted: ["Rejoining", "wait", "The others removed this member, and it joins again by itself. If this recurs, check"
+    + " its network and load, and run “rapid why” on another one."],
+  merging: ["Merging", "wait", "This member moves to a larger cluster. There is nothing to do."],
+  leaving: ["Leaving", "wait", "This member leaves the cluster. There is nothing to do."],
+  closed: ["Stopped", "bad", "This member is no longer in the cluster, and does not join again. Start it again."],
 };
 
 const byId = id => document.getElementById(id);
@@ -43,7 +43,11 @@ const tiles = new Map();           // node id -> the element of a member
 function connect() {
   const stream = new EventSource("events");
   stream.onopen = () => { connected = true; refresh(); };
+  // an application ends its streams after a few seconds, so that they cannot hold up its shutdown
+  let resumes = false;
+  stream.addEventListener("resume", () => { resumes = true; });
   stream.onerror = () => {
+    if (resumes) { resumes = false; return; }
     connected = false;
     drawSoon();
     // a browser tries again after a broken connection, but not after an answer such as 503
@@ -167,7 +171,7 @@ function isolated(name) {
   return `\u2068${name.replace(/[\n\r\x1c-\x1e\x85\u2029\u2066-\u2069]/g, escape)}\u2069`;
 }
 
-// A member works if this agent observes it without reporting it, or another working member does. All others have failed,
+// A member works if this member observes it without reporting it, or another working member does. All others have failed,
 // also those whose observers have all failed too, so that nobody is left to report them.
 function failedMembers() {
   const self = position(view.endpoint);
@@ -211,7 +215,7 @@ function condition(member, failed) {
 
 function reportedBy(report) {
   const index = position(report.subject);
-  const all = index < 0 || report.joins ? reporters(report) : unique(observersOf(index));
+  const all = index < 0 ? reporters(report) : unique(observersOf(index));
   return `${reporters(report).length} of ${plural(all.length, "observer")}`;
 }
 
@@ -266,6 +270,13 @@ function drawHealth(failed) {
     [word, kind, advice] = ["Network degraded", "wait", "Most members that this one probes answer late, so failures are detected later."
       + " Look for packet loss or overloaded hosts."];
   }
+  if (view.state === "healthy" && health.ready === false && health.reason && !health.outranked_by) {
+    [word, kind, advice] = ["Work stopped", "bad", `${capital(health.reason)}.`];
+  }
+  if (view.state === "healthy" && health.unreachable?.length) {
+    if (kind === "good") [word, kind, advice] = ["Broken link", "wait", ""];
+    advice = `${advice} This member cannot connect to ${health.unreachable.join(", ")}. Check the firewalls; “rapid status” asks all members.`.trim();
+  }
   if (view.state === "healthy" && health.seats?.length) {
     if (kind === "good") [word, kind, advice] = ["Voter stopped", "wait", ""];
     advice = `${advice} Stopped, but still counted for the quorum: ${health.seats.join(", ")}.`.trim()
@@ -273,7 +284,7 @@ function drawHealth(failed) {
   }
   if (!answered) [word, kind, advice] = ["Connecting", "wait", ""];
   if (connected === false) {
-    [word, kind, advice] = ["No connection", "bad", "The agent does not answer, and this is its last known view. Check that it"
+    [word, kind, advice] = ["No connection", "bad", "The member does not answer, and this is its last known view. Check that it"
       + " runs; the page reconnects by itself."];
   }
   put("state", word);
@@ -411,13 +422,13 @@ function newTile(member) {
   return tile;
 }
 
-const MARKS = { failed: "✕", reported: "!", leader: "★", "this agent": "●", observer: "O", subject: "S" };
+const MARKS = { failed: "✕", reported: "!", leader: "★", "this member": "●", observer: "O", subject: "S" };
 
 function drawTile(tile, member, failed, related) {
   const [kind, word, details] = condition(member, failed);
   const roles = [];
   if (member.endpoint === view.leader) roles.push("leader");
-  if (member.endpoint === view.endpoint) roles.push("this agent");
+  if (member.endpoint === view.endpoint) roles.push("this member");
   const relation = related.get(member.index) ?? [];
   const held = holds(member.endpoint, SHOWN);
   const runs = workOf(member.endpoint, SHOWN);
@@ -524,7 +535,8 @@ async function drawWhy() {
   let content;
   try {
     const why = await ask(`why?endpoint=${encodeURIComponent(selected)}`);
-    content = [...(why.alerts.length ? [reportTable("Reported now", why.alerts)] : []), ...why.removals.map(removalTable)];
+    const refusals = (why.refusals ?? []).map(({ by, reason }) => element("p", "", `${by} refuses it: ${reason}.`));
+    content = [...refusals, ...(why.alerts.length ? [reportTable("Reported now", why.alerts)] : []), ...why.removals.map(removalTable)];
   } catch (problem) {
     content = [element("p", "quiet", problem.message)];
   }
@@ -567,7 +579,8 @@ function drawAlerts() {
     const reasons = unique(alerts.map(alert => alert.reason ?? alert.status)).join(", ");
     const filled = element("span");
     filled.style.width = `${100 * report.rings.size / view.rings.length}%`;
-    const words = `${report.joins ? "joins, by" : "by"} ${reportedBy(report)} (${reasons})`;
+    // the rings show only the observers of members, so a joiner's silent observers cannot be counted here
+    const words = report.joins ? `joins, verified on ${report.rings.size} of ${view.rings.length} rings` : `by ${reportedBy(report)} (${reasons})`;
     const item = element("li", "", link(report.subject), " ", element("span", "quiet", words), element("span", "bar", filled));
     item.dataset.subject = report.subject;
     return item;
@@ -670,10 +683,12 @@ function valueNames(counts) {
   return names.join(", ") + (counts.size > NAMED ? ` and ${counts.size - NAMED} more` : "");
 }
 
-const partsOf = change => ({ joined: change.joined, failed: failedIn(change), left: change.left,
+// the first change lists all members as joined, however long they have been there
+const isOpening = change => change.version > 1 && change.joined.length === change.size && !change.removed.length;
+const partsOf = change => ({ [isOpening(change) ? "present" : "joined"]: change.joined, failed: failedIn(change), left: change.left,
   updated: change.updated.filter(endpoint => !change.offered?.includes(endpoint)), "changed blocks": change.offered ?? [] });
 
-const classOf = word => word === "changed blocks" ? "updated" : word;
+const classOf = word => ["changed blocks", "present"].includes(word) ? "updated" : word;
 
 function sentence(change) {
   if (!change.view) return `${capital(change.event)}.`;
@@ -690,7 +705,7 @@ function historyItem(change) {
     return element("li", "warning", time, element("strong", "", capital(change.event)), reason);
   }
   const parts = Object.entries(partsOf(change)).filter(([, endpoints]) => endpoints.length);
-  const skipped = change.skipped ? `, after ${plural(change.skipped, "view")} that this agent missed` : "";
+  const skipped = change.skipped ? `, after ${plural(change.skipped, "view")} that this member missed` : "";
   const lines = parts.map(([word, endpoints]) => element("li", classOf(word), element("b", "", `${word} `), element("span", "", ...named(endpoints))));
   if (change.written?.length) lines.push(element("li", "quiet", `wrote ${valueNames(new Map(change.written.map(name => [name, 1])))}`));
   const kind = parts.some(([word]) => word === "failed") ? "failed" : classOf(parts[0]?.[0] ?? "");

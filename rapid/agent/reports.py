@@ -70,8 +70,10 @@ def _view_fields(change: ViewChange) -> Report:
         "size": view.size,
         "digest": view.digest,
     }
+    reasons = {str(gone.endpoint): gone.reason for gone in change.removed if gone.reason and not gone.left}
     return {
         **name,
+        **({"reasons": reasons} if reasons else {}),
         "joined": [str(member.endpoint) for member in change.joined],
         "removed": [str(removal.endpoint) for removal in change.removed],
         "left": [str(removal.endpoint) for removal in change.removed if removal.left],
@@ -123,7 +125,8 @@ def _text(report: Report) -> str:
     match report:
         case {"event": "view", "version": version, "size": size, "removed": removed}:
             joined = [f"+{e}" for e in sorted(report["joined"], key=natural)]
-            gone = [f"-{e} (left)" if e in report["left"] else f"-{e}" for e in sorted(removed, key=natural)]
+            why = dict.fromkeys(report["left"], "left") | report.get("reasons", {})
+            gone = [f"-{e} ({why[e]})" if e in why else f"-{e}" for e in sorted(removed, key=natural)]
             updated = [f"{e} (updated)" for e in sorted(report["updated"], key=natural)]
             skipped = f" ({report['skipped']} skipped before it)" if report.get("skipped") else ""
             changes = " ".join([*joined, *gone, *updated])

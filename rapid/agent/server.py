@@ -36,11 +36,11 @@ EXHAUSTED = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 class _Server(uvicorn.Server):
     @contextmanager
     def capture_signals(self) -> Generator[None, None, None]:
-        """Leave signals to the agent."""
+        """Leave signals to the program."""
         yield
 
 
-def bound(endpoint: Endpoint) -> socket.socket:
+def bound(endpoint: Endpoint, remedy: str = "another with --admin") -> socket.socket:
     """Return a listening socket. Raises :class:`BindError`."""
     family = socket.AF_INET6 if ":" in endpoint.host else socket.AF_INET
     try:
@@ -52,7 +52,7 @@ def bound(endpoint: Endpoint) -> socket.socket:
         number = getattr(problem, "errno", None) or 0
         reason = os.strerror(number) if number > 0 else f"{endpoint.host} does not resolve"
         raise BindError(
-            f"cannot listen on {endpoint} for the admin endpoint: {reason}; choose another with --admin"
+            f"cannot listen on {endpoint} for the admin endpoint: {reason}; choose {remedy}"
         ) from problem
 
 

@@ -14,6 +14,8 @@ from rapid.overlay.cut import Removal
 from rapid.overlay.member import Endpoint
 from rapid.overlay.rings import backward_ring, rings_of
 from rapid.parsing import normalize_address
+from rapid.runtime.clock import clock
+from rapid.views.removals import Removed
 from rapid.views.status import MemberState
 from rapid.views.view import Change, View, ViewChange, ViewGap
 
@@ -31,7 +33,9 @@ Origin = tuple[str, int]
 
 
 class ViewHistory:
-    """A bounded record of changes and alerts. One thread adds them in order. Results are JSON values.
+    """A bounded record of changes and alerts. One thread adds them in order, and any thread may read.
+
+    Results are JSON values. Readers work on copies, which are atomic.
 
     Args:
         k: The number of rings.
@@ -50,6 +54,9 @@ class ViewHistory:
         self._removals: deque[dict[str, Any]] = deque(maxlen=REMOVALS)
         self._alerts: dict[Origin, list[tuple[float, Alert]]] = {}
         self._since: dict[Endpoint, int] = {}
+        """The view in which each member has joined, where this record has seen that."""
+        self._complete_since = 0
+        """The first view of this record, or the first one after a gap."""
         self._cached_rings: tuple[View, list[list[int]]] | None = None
 
     def alerted(self, origin: Origin, alert: Alert) -> Report:
@@ -76,12 +83,23 @@ class ViewHistory:
         self.state = self.state.after(change)
         match change:
             case ViewChange(view, joined, removed):
-                for member in joined:
-                    self._since[member.endpoint] = view.version
+                if self.view is None:
+                    self._complete_since = view.version
+                # the first change lists all members as joined, however long they have been there
+                if self.view is not None or view.version == 1:
+                    self._since |= {member.endpoint: view.version for member in joined}
                 self._record_removals(report["t"], view, removed, skipped=0)
             case ViewGap(view, skipped):
+                self._complete_since = view.version
                 self._record_removals(report["t"], view, self._find_removed(view), skipped=skipped)
         return report
+
+    def adopt(self, removals: Iterable[Removed]) -> None:
+        """Add the removals that the member remembers from before this record began."""
+        ahead = time.time() - clock()
+        for at, removal, cluster_id, version, skipped, reports in removals:
+            alerts = [(heard.at + ahead, heard.alert) for heard in reports]
+            self._add_removal(at + ahead, removal, (cluster_id, version), skipped or 0, alerts)
 
     def leaving(self) -> None:
         """Record that the member has begun to leave."""
@@ -92,7 +110,7 @@ class ViewHistory:
         """The alerts about the present view, which are not agreed on yet."""
         view = self.view
         kept = self._alerts.get((view.cluster_id, view.version), []) if view is not None else []
-        return [as_alert(t, alert) for t, alert in kept]
+        return [as_alert(t, alert) for t, alert in list(kept)]
 
     @property
     def rings(self) -> list[list[int]]:
@@ -115,15 +133,17 @@ class ViewHistory:
         ``failure_detector`` is that of this member; observers may use others.
         """
         endpoint = self._known_spelling(endpoint)
-        member = self.view.member(endpoint) if self.view is not None else None
+        view, present = self.view, None
+        if view is not None and (member := view.member(endpoint)) is not None:
+            since = self._since.get(endpoint)
+            present = {"node_id": str(member.node_id), "since": since}
+            present |= {"seen": self._complete_since} if since is None else {}
         return {
             "endpoint": str(endpoint),
-            "member": None
-            if member is None
-            else {"node_id": str(member.node_id), "since": self._since.get(endpoint)},
+            "member": present,
             "alerts": [alert for alert in self.alerts if alert["subject"] == str(endpoint)],
             "removals": [
-                removal for removal in reversed(self._removals) if removal["endpoint"] == str(endpoint)
+                removal for removal in reversed(self._removals.copy()) if removal["endpoint"] == str(endpoint)
             ],
             "failure_detector": self.failure_detector,
         }
@@ -139,7 +159,7 @@ class ViewHistory:
         """Return the address as its member writes it, which may differ in letter case."""
         known = [member.endpoint for member in self.view.members] if self.view is not None else []
         known += [Endpoint.parse(each["subject"]) for each in self.alerts]
-        known += [Endpoint.parse(each["endpoint"]) for each in reversed(self._removals)]
+        known += [Endpoint.parse(each["endpoint"]) for each in reversed(self._removals.copy())]
         if endpoint in known:
             return endpoint
         wanted = normalize_address(endpoint)
@@ -157,23 +177,29 @@ class ViewHistory:
                     alerts.setdefault((subject.endpoint, subject.node_id), []).append((t_alert, alert))
         for removal in removed:
             about = alerts.get((removal.endpoint, removal.node_id), [])
-            reports = [as_alert(at, alert) for at, alert in about]
-            self._removals.append(
-                {
-                    "t": t,
-                    "endpoint": str(removal.endpoint),
-                    "node_id": str(removal.node_id),
-                    "left": removal.left,
-                    "cluster_id": view.cluster_id,
-                    "version": view.version,
-                    "skipped": skipped,
-                    "k": self.k,
-                    "rings": sorted({ring for report in reports for ring in report["rings"]}),
-                    "reports": reports,
-                }
-            )
+            self._add_removal(t, removal, (view.cluster_id, view.version), skipped, about)
             if removal.endpoint not in view:
                 self._since.pop(removal.endpoint, None)
+
+    def _add_removal(
+        self, t: float, removal: Removal, origin: Origin, skipped: int, alerts: list[tuple[float, Alert]]
+    ) -> None:
+        reports = [as_alert(at, alert) for at, alert in alerts]
+        self._removals.append(
+            {
+                "t": t,
+                "endpoint": str(removal.endpoint),
+                "node_id": str(removal.node_id),
+                "left": removal.left,
+                "reason": removal.reason,
+                "cluster_id": origin[0],
+                "version": origin[1],
+                "skipped": skipped,
+                "k": self.k,
+                "rings": sorted({ring for report in reports for ring in report["rings"]}),
+                "reports": reports,
+            }
+        )
 
     def _find_removed(self, view: View) -> Sequence[Removal]:
         """Return the members of the last known view that are not in this one."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import asdict
@@ -23,33 +24,37 @@ Survey = Callable[[], Awaitable[Mapping[Endpoint, tuple[WorkStatus, ...] | None]
 
 
 class Workers:
-    """Remembers the blocks whose last worker has gone, of which a view says nothing. Only for one thread."""
+    """Remembers the blocks whose last worker has gone, of which a view says nothing. Thread-safe."""
 
     def __init__(self) -> None:
         self.view: View | None = None
+        self._lock = threading.RLock()
         self._offered: dict[tuple[str, str], Endpoint] = {}
         self._abandoned = BoundedDict[tuple[str, str], dict[str, Any]](ABANDONED)
 
     @property
     def abandoned(self) -> list[dict[str, Any]]:
         """Each such block with its last worker, and the time at which that went."""
-        return [self._abandoned[key] for key in sorted(self._abandoned)]
+        with self._lock:
+            return [self._abandoned[key] for key in sorted(self._abandoned)]
 
     def follow(self, view: View) -> None:
         """Take the next view."""
-        self.view, before, self._offered = view, self._offered, {}
-        for endpoint, offers in view.offers.items():
-            self.add(endpoint, offers)
-        for (kind, name), endpoint in before.items():
-            if (kind, name) not in self._offered:
-                block = {"kind": kind, "name": name, "endpoint": str(endpoint), "t": time.time()}
-                self._abandoned[kind, name] = block
+        with self._lock:
+            self.view, before, self._offered = view, self._offered, {}
+            for endpoint, offers in view.offers.items():
+                self.add(endpoint, offers)
+            for (kind, name), endpoint in before.items():
+                if (kind, name) not in self._offered:
+                    block = {"kind": kind, "name": name, "endpoint": str(endpoint), "t": time.time()}
+                    self._abandoned[kind, name] = block
 
     def add(self, endpoint: Endpoint, blocks: Iterable[Offer | WorkStatus]) -> None:
         """Record that a member is in these blocks."""
-        for block in (one for one in blocks if one.kind != "locks"):  # views name only their singleton
-            self._offered[block.kind, block.name] = endpoint
-            self._abandoned.pop((block.kind, block.name), None)
+        with self._lock:
+            for block in (one for one in blocks if one.kind != "locks"):  # views name only their singleton
+                self._offered[block.kind, block.name] = endpoint
+                self._abandoned.pop((block.kind, block.name), None)
 
 
 class WorkSurvey:

@@ -18,8 +18,8 @@ WARNING = (
 def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid force-new-cluster``."""
     parser.description = (
-        "Make a running agent form a new cluster of the members that it reaches, after the majority was"
-        " permanently lost. Rejected while a quorum answers. For an agent with an admin_token, set"
+        "Make a running agent or application form a new cluster of the members that it reaches, after the"
+        " majority was permanently lost. Rejected while a quorum answers. If it has a token, set"
         " RAPID_ADMIN_TOKEN."
     )
     remote.configure(parser)

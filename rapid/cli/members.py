@@ -106,6 +106,8 @@ def _list_problems(view: remote.Answer) -> list[str]:
         f" 'rapid release-seat {seat}'"
         for seat in view.get("seats", ())
     ]
+    if unreachable := view.get("unreachable"):
+        found.append(f"{view['endpoint']} cannot reach {', '.join(unreachable)}; run 'rapid status'")
     return [f"warning: {problem}" for problem in found if problem]
 
 

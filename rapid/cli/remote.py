@@ -1,20 +1,21 @@
-"""A client of a running agent's admin endpoint, for the commands that use one."""
+"""A client of the admin endpoint of an agent or an application, for the commands that use one."""
 
 from __future__ import annotations
 
 import argparse
+import http.client
 import json
 import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from http.client import HTTPConnection, HTTPException, HTTPResponse, IncompleteRead
+from http.client import HTTPException, HTTPResponse, IncompleteRead
 from typing import Any, Never
 from urllib.parse import quote
 
-from rapid.agent.address import ADMIN, admin_endpoint, is_token
+from rapid.agent.address import ADMIN, admin_url, is_token
 from rapid.agent.printable import printable
-from rapid.errors import EndpointError, RapidError
+from rapid.errors import WITHOUT_SSL, EndpointError, RapidError
 from rapid.overlay.member import Endpoint
 from rapid.parsing import trim, unquote
 
@@ -43,8 +44,25 @@ class Unreachable(RapidError):
 class AgentClient:
     """A client of a running agent's admin endpoint. Raises :class:`Refused` and :class:`Unreachable`."""
 
-    def __init__(self, at: Endpoint) -> None:
-        self.at = at
+    def __init__(self, at: Endpoint, prefix: str = "", is_secure: bool = False) -> None:
+        self.at, self._prefix, self._is_secure = at, prefix, is_secure
+
+    def check_prefix(self) -> None:
+        """Drop the URL's path if the endpoint is at the root, as for the URL of an agent's ``/members``."""
+        given = self._prefix
+        if not given:
+            return
+        for prefix in (given, ""):
+            self._prefix = prefix
+            with self._response("GET", "/alerts", ANSWER_TIMEOUT) as response:
+                body = response.read()
+                if response.status not in (200, 404) and prefix:
+                    return  # the request itself will show the error
+                if response.status == 200 and body.startswith(b'{"alerts"'):
+                    return
+        raise Unreachable(
+            f"{self.at} has no admin endpoint under {given}; give the path at which it is mounted"
+        )
 
     def get(self, path: str, **query: str) -> Answer:
         """Send a query and return the answer."""
@@ -63,13 +81,21 @@ class AgentClient:
 
     def events(self) -> Iterator[Answer]:
         """Yield the reports of the agent, beginning with its current view, until it ends."""
-        with self._response("GET", "/events", AGREEMENT_TIMEOUT) as response:
-            if response.status != 200:
-                self._read(response)
-            for line in response:
-                name, _, data = line.decode().rstrip("\n").partition(": ")
-                if name == "data":
-                    yield json.loads(data)
+        headers: dict[str, str] = {}
+        while True:
+            with self._response("GET", "/events", AGREEMENT_TIMEOUT, headers) as response:
+                if response.status != 200:
+                    self._read(response)
+                for line in response:
+                    name, _, data = line.decode().rstrip("\n").partition(": ")
+                    if name == "id":
+                        headers = {"Last-Event-ID": data}
+                    elif name == "data":
+                        yield json.loads(data)
+                    elif (name, data) == ("event", "resume"):  # an application's streams last a few seconds
+                        break
+                else:
+                    return
 
     @contextmanager
     def _response(
@@ -80,9 +106,13 @@ class AgentClient:
         headers: dict[str, str] | None = None,
         body: str | None = None,
     ) -> Iterator[HTTPResponse]:
-        connection = HTTPConnection(self.at.host, self.at.port, timeout=timeout)
+        # a Python without ssl has no class for HTTPS
+        kind = getattr(http.client, "HTTPSConnection" if self._is_secure else "HTTPConnection", None)
+        if kind is None:
+            raise Unreachable(f"cannot connect to {self.at} with https: {WITHOUT_SSL}")
+        connection = kind(self.at.host, self.at.port, timeout=timeout)
         try:
-            connection.request(method, path, body, headers or {})
+            connection.request(method, self._prefix + path, body, headers or {})
             with connection.getresponse() as response:
                 yield response
         except TimeoutError:
@@ -91,12 +121,18 @@ class AgentClient:
             reason = getattr(problem, "strerror", None) or problem
             raise Unreachable(
                 f"no agent answers at {self.at}: {reason}; start one with 'rapid agent"
-                " --admin', or give the address of another with --admin [HOST:]PORT"
+                " --admin', or give the address of another with --admin [HOST:]PORT. 'rapid status' needs"
+                " no agent"
             ) from None
         except IncompleteRead:
             raise Unreachable(f"the agent at {self.at} has ended") from None
         except HTTPException as problem:
-            raise Unreachable(f"{self.at} is not the admin endpoint of an agent: {problem!r}") from None
+            # a member greets with a frame of HTTP/2's settings
+            is_member = str(problem)[3:4] == "\x04"
+            detail = (
+                f"it looks like a member's port; try 'rapid status {self.at}'" if is_member else repr(problem)
+            )
+            raise Unreachable(f"{self.at} is not the admin endpoint of an agent: {detail}") from None
         finally:
             connection.close()
 
@@ -123,7 +159,8 @@ def configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--admin",
         metavar="[HOST:]PORT",
-        help=f"the address or URL of the agent's admin endpoint ({VARIABLE}, else {ADMIN})",
+        help=f"the address or URL of an agent's admin endpoint, or of an application's rapid.admin.Admin"
+        f" ({VARIABLE}, else {ADMIN})",
     )
     parser.add_argument("--json", action="store_true", help="print JSON instead of text")
 
@@ -131,12 +168,13 @@ def configure(parser: argparse.ArgumentParser) -> None:
 def talk(command: str, args: argparse.Namespace, about: Callable[[AgentClient], None]) -> int:
     """Call ``about`` with a client of the agent that the arguments name, and return the exit status."""
     try:
-        agent = AgentClient(admin_endpoint(args.admin or unquote(os.environ.get(VARIABLE, "")) or ADMIN))
+        agent = AgentClient(*admin_url(args.admin or unquote(os.environ.get(VARIABLE, "")) or ADMIN))
     except EndpointError as problem:
         return fail(command, f"{'--admin' if args.admin else VARIABLE}: {problem}", 2)
     if (token := _token()) and not is_token(token):
         return fail(command, f"{TOKEN}: expected printable ASCII characters, without a line break", 2)
     try:
+        agent.check_prefix()
         about(agent)
     except Refused as problem:
         return fail(command, problem, 1)

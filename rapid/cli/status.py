@@ -19,7 +19,7 @@ from rapid.agent.sources import configured
 from rapid.agent.table import BOLD, styled, table
 from rapid.errors import EndpointError, RapidError
 from rapid.overlay.member import Endpoint
-from rapid.parsing import parse_address, parse_duration
+from rapid.parsing import parse_address, parse_duration, split_list
 
 if TYPE_CHECKING:
     from rapid.agent.diagnosis import Finding
@@ -86,7 +86,7 @@ def run(args: argparse.Namespace) -> int:
     from rapid.agent.diagnosis import diagnose
 
     try:
-        given = [parse_address(text) for text in args.members]
+        given = [parse_address(item) for text in args.members for item in split_list(text) or [text]]
         if any(endpoint.port == 0 for endpoint in given):
             raise EndpointError("invalid port 0: give the port that the member has chosen")
         options = {name: value for name, value in vars(args).items() if name in _TLS_OPTIONS}

@@ -17,11 +17,12 @@ from rapid.parsing import parse_address
 def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid why``."""
     parser.description = (
-        "Print why a member was removed: which observers reported it, when, on which rings and for which"
-        " reason. Ask an agent that was a member at that time; it only remembers the last removals."
+        "Print why a member was removed, or a joiner is refused: which observers reported it, when, on which"
+        " rings and for which reason. Ask an agent that was a member at that time; it only remembers the last"
+        " removals."
     )
     remote.configure(parser)
-    parser.add_argument("endpoint", metavar="HOST:PORT", help="the address of the removed member")
+    parser.add_argument("endpoint", metavar="HOST:PORT", help="the address of the member or joiner")
 
 
 def run(args: argparse.Namespace) -> int:
@@ -43,16 +44,41 @@ def as_text(answer: remote.Answer) -> str:
     endpoint, member = answer["endpoint"], answer["member"]
     lines = []
     if member is not None:
-        since = f"since view {member['since']}" if member["since"] else "since a view that was skipped"
+        since = f"since view {member['since']}"
+        if "seen" in member:
+            since = f"at least since view {member['seen']}; this agent has not seen it join"
+        elif not member["since"]:  # an agent of 0.3.0 or older
+            since = "since a view that was skipped"
         lines.append(printable(f"{endpoint} is a member {since} (node id {member['node_id']})"))
     if answer["alerts"]:
         lines += ["reported, but not agreed on yet:", *_table(answer["alerts"])]
+    lines += map(printable, _admission(answer))
     for removal in answer["removals"]:
         lines += _removal(removal)
+    explained = {removal["version"] for removal in answer["removals"] if removal["reports"]}
+    lines += [
+        printable(
+            f"other members say that it was removed in view {failure['version']} as"
+            f" {failure['reason'] or 'failed'}, reported by {', '.join(failure['observers'])}"
+        )
+        for failure in answer.get("failures", [])
+        if failure["version"] not in explained
+    ]
     if not answer["removals"]:
         lines.append("this agent remembers no removal of it")
     detector = f"failure detector of this agent: {answer['failure_detector']}; other members may use another"
     return "\n".join([*lines, printable(detector)])
+
+
+def _admission(answer: remote.Answer) -> list[str]:
+    """Name the members that keep a joiner out: those that refuse it, and those that have not reported it."""
+    refusals = answer.get("refusals", [])
+    lines = [f"{one['by']} refused it {one['age']:.0f} s ago: {one['reason']}" for one in refusals]
+    if reporters := {alert["observer"] for alert in answer["alerts"] if alert["status"] == "up"}:
+        known = reporters | {one["by"] for one in refusals}
+        if silent := [observer for observer in answer.get("observers", []) if observer not in known]:
+            lines.append(f"these of its observers have not reported it: {', '.join(silent)}")
+    return lines
 
 
 def _removal(removal: dict[str, Any]) -> list[str]:

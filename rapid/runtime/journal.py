@@ -54,6 +54,10 @@ class Journal:
         """Return the standing reports that this member has heard about a process."""
         return tuple(self._reports.get(node_id, {}).values())
 
+    def list_reports(self) -> list[Heard]:
+        """Return all standing reports. Thread-safe: each copy is atomic."""
+        return [heard for reports in self._reports.copy().values() for heard in reports.copy().values()]
+
     def record(self, change: ViewChange | ViewGap, before: View | None) -> ViewChange | ViewGap:
         """Record the removals that lead to a view, and return the change with their reasons."""
         view, explained = change.view, []

@@ -20,6 +20,8 @@ ROWS = 50
 """The most entries in each list of a report, except for the members."""
 TEXT = 600
 """The most characters of each text."""
+OBSERVERS = 10
+"""The most observers that are named for one failure."""
 RECENT = 600.0
 """Seconds for which removals, evictions and other clusters are reported."""
 
@@ -117,6 +119,7 @@ def _list_details(check: SelfCheck) -> dict[str, list[Any]]:
                 "age": round(now - one.at, 1),
                 "version": one.version,
                 "reason": one.removal.reason,
+                "observers": sorted({str(heard.alert.observer) for heard in one.reports})[:OBSERVERS],
             }
             for one in reversed(feed.journal.removals)
             if now - one.at < RECENT and one.skipped is None and not one.removal.left

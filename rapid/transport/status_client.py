@@ -87,6 +87,8 @@ async def _ask(transport: Transport, channel: grpc.aio.Channel, seconds: float, 
         raise NoStatus(Failure.INVALID, f"it does not answer as a member does: {explain(details)}")
     if "refused" in details.lower():
         raise NoStatus(Failure.REFUSED, "connection refused")
+    if "http1" in details or "parsing HTTP/2" in details:
+        raise NoStatus(Failure.INVALID, "it does not speak gRPC")
     tls = transport.tls
     if problem := handshake_problem(details, secure=tls is not None, secret=bool(tls and tls.uses_secret)):
         raise NoStatus(Failure.TLS, problem)

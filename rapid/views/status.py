@@ -97,8 +97,8 @@ class MemberStatus:
     broken link removes nobody, but calls and locks that need it fail."""
     work_blocked: bool = False
     """Whether this member has exclusive work or locks that cannot be served, although it has a quorum: its
-    cluster is outranked, or for 10 leases it got no lease or no call from the grantor. ``reason``
-    says which."""
+    cluster is outranked, or for 10 leases it got no lease or no call from the grantor, or it is a
+    new grantor that cannot reach all members. ``reason`` says which."""
 
     @property
     def is_ready(self) -> bool:

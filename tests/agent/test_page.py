@@ -6,7 +6,7 @@ import asyncio
 import os
 import shutil
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from datetime import datetime
 from time import perf_counter
@@ -14,11 +14,15 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import pytest
 
+import rapid
+from rapid.admin import Admin
 from rapid.detection.alert import AlertReason, Status
 from rapid.overlay.member import Endpoint, Member
 from rapid.views.view import Evicted, QuorumLost, RejoinDelayed
+from tests.support.waiting import until
 
 from .stub import CLUSTER, Stub, at, block, member
+from .test_embedded import join, mounted
 
 if TYPE_CHECKING:
     from playwright.async_api import Locator, Page, Route
@@ -40,6 +44,12 @@ FRAME = """anew => {
     return performance.now() - began;
 }"""
 
+RECORD_STATES = """() => {
+    window.states = [];
+    const state = byId("state");
+    new MutationObserver(() => states.push(state.textContent)).observe(state, { childList: true });
+}"""
+
 SIZE_IS = """expected => new Promise(done => {
     const look = () => byId("size").textContent === expected ? done() : requestAnimationFrame(look);
     look();
@@ -50,17 +60,24 @@ SIZE_IS = """expected => new Promise(done => {
 async def shown(
     stub: Stub, scheme: Literal["light", "dark"] = "light", placement: ReadPlacement | None = None
 ) -> AsyncIterator[Page]:
-    """The page, open in a browser; errors of its script fail the test."""
+    """The page of a stub."""
+    async with stub.serving(placement=placement) as where, opened(f"http://{where}/", scheme) as page:
+        yield page
+
+
+@asynccontextmanager
+async def opened(url: str, scheme: Literal["light", "dark"] = "light") -> AsyncIterator[Page]:
+    """A page, open in a browser; errors of its script fail the test."""
     problems: list[str] = []
     # chromium has no sandbox for root
     arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
-    async with stub.serving(placement=placement) as where, playwright.async_playwright() as play:
+    async with playwright.async_playwright() as play:
         browser = await play.chromium.launch(executable_path=BROWSER, args=arguments)
         try:
             page = await browser.new_page(viewport={"width": 1280, "height": 900}, color_scheme=scheme)
             page.on("pageerror", lambda error: problems.append(str(error)))
             page.on("console", lambda said: problems.append(said.text) if said.type == "error" else None)
-            await page.goto(f"http://{where}/")
+            await page.goto(url)
             yield page
         finally:
             await browser.close()
@@ -525,3 +542,47 @@ async def test_long_text_direction_marks_and_ticks_displace_nothing() -> None:
         assert (await page.locator("#facts dd").first.bounding_box())["width"] > 150
         assert (await page.locator("#work").bounding_box())["height"] > before["height"] - 2
         assert await page.evaluate(FITS)
+
+
+async def test_the_page_of_an_application_works_under_a_prefix_and_keeps_markup_as_text() -> None:
+    markup = "<img src=x onerror=alert(1)><b>"
+
+    async def idle(*_: object) -> None:
+        await asyncio.Event().wait()
+
+    async with AsyncExitStack() as stack:
+        a = await join(stack, metadata={markup: markup})
+        await stack.enter_async_context(rapid.shards(a, [markup], idle, name=markup))
+        url = await stack.enter_async_context(mounted(Admin(a)))
+        page = await stack.enter_async_context(opened(url))  # without the slash at its end
+        requested: list[str] = []
+        page.on("request", lambda request: requested.append(request.url))
+        await text(page, "#state", "Healthy")
+        await playwright.expect(tile(page, a.endpoint)).to_contain_text(f"{markup}={markup}")
+        await playwright.expect(tile(page, a.endpoint)).to_contain_text(f"{markup}: {markup}", timeout=30_000)
+
+        # a stream ends after some seconds, which the page must neither show nor miss a change for
+        await page.evaluate(RECORD_STATES)
+        await until(lambda: any(one.endswith("/events") for one in requested))
+        b, c = await join(stack, a), await join(stack, a)
+        await count(page, ".tile", 3)
+        await c.close()
+        await until(lambda: a.view.size == b.view.size == 2)
+        await count(page, ".tile.failed", 1)
+        await tile(page, c.endpoint).click()
+        await contains(page, "#why", "down (refused)")
+        assert "No connection" not in await page.evaluate("states")
+        assert await page.locator("img, .tile b:has(img)").count() == 0
+        assert all(one.startswith(f"{url}/") for one in requested)
+
+
+async def test_a_broken_link_and_blocked_work_are_shown() -> None:
+    stub = Stub()
+    stub.change(member(number) for number in range(3))
+    stub.status = replace(stub.status, unreachable=(at(1),))
+    async with shown(stub) as page:
+        await text(page, "#state", "Broken link")
+        await contains(page, "#advice", f"cannot connect to {at(1)}")
+        stub.status = replace(stub.status, work_blocked=True, reason="no lock is granted here")
+        await text(page, "#state", "Work stopped")
+        await contains(page, "#advice", "No lock is granted here")

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 import pytest
 
 from rapid import Cluster, View, WaitTimeout
-from rapid.agent import service
+from rapid.agent import control, service
 from rapid.agent.agent_config import AgentConfig
 from rapid.agent.reports import Report
 
@@ -33,7 +33,7 @@ async def test_an_update_that_was_not_agreed_on_in_time_is_part_of_the_next(
 
     with monkeypatch.context() as patched:
         patched.setattr(Cluster, "update", update)
-        patched.setattr(service, "UPDATE_TIMEOUT", 0.01)
+        patched.setattr(control, "UPDATE_TIMEOUT", 0.01)
         for changes in ({"a": "1"}, {"zone": None}):
             with pytest.raises(WaitTimeout, match="goes on asking"):
                 await agent.update(changes, None)

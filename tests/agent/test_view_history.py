@@ -105,7 +105,7 @@ def test_views_that_were_skipped() -> None:
     stub.record.changed(ViewGap(later, 2))
     removals = [stub.record.why(at(number))["removals"] for number in (3, 4)]
     assert [(removal["skipped"], removal["rings"]) for [removal] in removals] == [(2, [0]), (2, [])]
-    assert stub.record.why(at(8))["member"] == {"node_id": str(member(8).node_id), "since": None}
+    assert stub.record.why(at(8))["member"] == {"node_id": str(member(8).node_id), "since": None, "seen": 4}
     assert stub.record.state == "healthy"
 
 

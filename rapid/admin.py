@@ -1,0 +1,200 @@
+"""The agent's page, queries and commands for any member. Needs the extra ``agent``."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+from collections import Counter
+from concurrent.futures import Future
+from contextlib import suppress
+from weakref import WeakKeyDictionary
+
+from rapid import blocking
+from rapid.agent.address import ADMIN, admin_endpoint, is_loopback, is_token
+from rapid.agent.control import MemberControl
+from rapid.agent.recorder import Recorder
+from rapid.cluster import Cluster
+from rapid.errors import MissingExtraError, SettingsError, StateError
+from rapid.overlay.member import Endpoint
+from rapid.parsing import trim
+from rapid.runtime.feed import Feed
+from rapid.runtime.seeds import is_wildcard
+from rapid.views.status import MemberState
+
+try:
+    from starlette.responses import JSONResponse
+    from starlette.types import ASGIApp, Receive, Scope, Send
+
+    from rapid.agent import admin as routes
+    from rapid.agent.admin_access import AdminAccess
+    from rapid.agent.metrics import exposition_of
+except ModuleNotFoundError as missing:
+    raise MissingExtraError(__name__, "agent", missing.name) from missing
+
+__all__ = ["Admin", "AdminServer"]
+
+_STATE_KEY = "rapid_cluster"
+"""The key under which the lifespan of :mod:`rapid.integrations.fastapi` provides its member."""
+
+_recorders: WeakKeyDictionary[Feed, Recorder] = WeakKeyDictionary()
+"""One history for each member, however many applications show it."""
+
+
+class Admin:
+    """An ASGI application with the page and the HTTP interface of ``rapid agent --admin``, for your member.
+
+    Mount it under any prefix, or give it a port of its own with :meth:`serve`. Then ``rapid why``,
+    ``rapid locks``, ``rapid force-new-cluster`` and the other commands take its URL as ``--admin``.
+
+    Whoever reaches it can read the addresses and metadata of all members, and the names of shards and locks.
+    So make it reachable for operators only. It can be created before or after the member starts: its history
+    begins with the last 128 removals.
+
+    Args:
+        cluster: The member, asynchronous or blocking. With None, it is the one that
+            :func:`rapid.integrations.fastapi.lifespan` has started for the application.
+        token: The secret that commands must send as ``Authorization: Bearer TOKEN``. Without it, all
+            commands are refused, also on loopback.
+
+    Raises:
+        SettingsError: An argument is not valid. An empty token is refused, because it would protect nothing.
+    """
+
+    def __init__(
+        self, cluster: Cluster | blocking.Cluster | None = None, *, token: str | None = None
+    ) -> None:
+        if isinstance(cluster, blocking.Cluster):
+            cluster = cluster._cluster
+        if cluster is not None and not isinstance(cluster, Cluster):
+            raise SettingsError("cluster", f"expected a rapid.Cluster or a blocking one, not {cluster!r}")
+        if token is not None and not (isinstance(token, str) and is_token(trim(token))):
+            raise SettingsError("token", "expected a secret of printable ASCII characters, or None")
+        self._cluster, self._token = cluster, token and trim(token)
+        self._mounted: tuple[Cluster, ASGIApp] | None = None
+        if cluster is not None:
+            _find_recorder(cluster)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] == "lifespan":  # it is a server's whole application, and has nothing to start
+            for _ in ("startup", "shutdown"):
+                await send({"type": f"{(await receive())['type']}.complete"})
+        elif scope["type"] == "http":
+            await self._find_application(scope)(scope, receive, send)
+        elif scope["type"] == "websocket":
+            await send({"type": "websocket.close"})
+
+    def serve(self, listen: str | int | Endpoint = ADMIN) -> AdminServer:
+        """Return a block that serves this application on a port: ``with admin.serve(7480) as url``.
+
+        It works with ``async with`` too. The server has a thread of its own, so it answers while the
+        application's event loop is blocked.
+
+        Args:
+            listen: ``HOST:PORT``, or a port on 127.0.0.1. Port 0 takes any free one.
+
+        Raises:
+            EndpointError: The address is not valid.
+            StateError: This application has no ``cluster``.
+        """
+        if self._cluster is None:
+            raise StateError("serve() needs the member: create the application as Admin(cluster)")
+        return AdminServer(self._cluster, admin_endpoint(str(listen)), self._token)
+
+    def _find_application(self, scope: Scope) -> ASGIApp:
+        cluster = self._cluster or scope.get("state", {}).get(_STATE_KEY)
+        try:
+            if not isinstance(cluster, Cluster):
+                raise StateError("no member: pass one to Admin, or use rapid.integrations.fastapi.lifespan")
+            cluster._require_same_process()
+        except StateError as problem:
+            return JSONResponse({"error": str(problem)}, 503)
+        if self._mounted is None or self._mounted[0] is not cluster:  # a lifespan may start another member
+            access = AdminAccess(loopback=False, token=self._token, needs_token=True)
+            self._mounted = cluster, _Routes(cluster, access, Counter()).application()
+        return self._mounted[1]
+
+
+class AdminServer:
+    """The block of :meth:`Admin.serve`. Entering it gives the URL, or raises :class:`rapid.BindError`."""
+
+    def __init__(self, cluster: Cluster, listen: Endpoint, token: str | None) -> None:
+        self._cluster, self._listen = cluster, listen
+        self._access = AdminAccess(loopback=is_loopback(listen.host), token=token, needs_token=True)
+        self._stop: Future[None] = Future()
+        self._thread: threading.Thread | None = None
+
+    def __enter__(self) -> str:
+        try:
+            from rapid.agent.server import bound
+        except ModuleNotFoundError as missing:
+            raise MissingExtraError("Admin.serve", "agent", missing.name) from missing
+        if self._thread is not None:
+            raise StateError("this block can be entered once; call serve() again")
+        self._cluster._require_same_process()
+        listening = bound(self._listen, "another address")  # from now on, connections wait for the thread
+        host = self._listen.host
+        if is_wildcard(host):
+            host = (self._cluster._advertise or self._cluster._listen).host
+            with suppress(StateError):
+                host = self._cluster.endpoint.host
+        self._cluster._feed.admin_url = url = f"http://{Endpoint(host, listening.getsockname()[1])}/"
+        self._thread = threading.Thread(
+            target=lambda: asyncio.run(self._serve(listening)), name="rapid admin", daemon=True
+        )
+        self._thread.start()
+        return url
+
+    def __exit__(self, *exception: object) -> None:
+        if self._thread is not None and self._cluster._is_mine:  # a forked child has no such thread
+            self._cluster._feed.admin_url = None
+            self._stop.set_result(None)
+            self._thread.join()
+
+    async def __aenter__(self) -> str:
+        return self.__enter__()
+
+    async def __aexit__(self, *exception: object) -> None:
+        await asyncio.to_thread(self.__exit__)
+
+    async def _serve(self, listening: socket.socket) -> None:
+        from rapid.agent.server import serving
+
+        counts: Counter[str] = Counter()
+        admin = _Routes(self._cluster, self._access, counts)
+        with listening:
+            async with serving(admin.application(), listening, counts):
+                await asyncio.wrap_future(self._stop)
+                admin.stream_seconds = 0.0
+
+
+class _Routes(routes.Admin):
+    """The agent's routes, on a member that somebody else starts and ends."""
+
+    # a server ends only after its last response, so an endless one would hold up the application's shutdown
+    stream_seconds = 5.0
+
+    def __init__(self, cluster: Cluster, access: AdminAccess, counts: Counter[str]) -> None:
+        recorder, control = _find_recorder(cluster), MemberControl(cluster, counts)
+        exposition = exposition_of(cluster, counts)
+        super().__init__(
+            control,
+            recorder.history,
+            recorder.events,
+            access,
+            exposition,
+            ask_others=control.ask_others,
+        )
+
+    @property
+    def state(self) -> MemberState:
+        return self._member.status.state
+
+
+def _find_recorder(cluster: Cluster) -> Recorder:
+    cluster._require_same_process()
+    with cluster._feed.lock:
+        if (recorder := _recorders.get(cluster._feed)) is None:
+            recorder = _recorders[cluster._feed] = Recorder(cluster)
+            recorder.follow(cluster)
+    return recorder

@@ -1,0 +1,175 @@
+"""``rapid status`` over real connections. tests/agent/test_diagnosis.py has what it finds."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+import time
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+
+import rapid
+from rapid import Cluster, Settings
+from rapid.cli import main
+from rapid.runtime import member_report
+from rapid.transport.grpc_import import grpc
+from rapid.transport.status_service import BURST, RATE, STATUS_METHOD
+from tests.support.internals import transport_of
+from tests.support.ports import free_port
+from tests.support.waiting import until
+
+ANY = "127.0.0.1:0"
+LOCAL = Settings.local()
+
+
+@pytest.fixture
+def status(capsys, monkeypatch):
+    """Run the command, and return its exit status and its output, which is parsed with ``--json``."""
+    monkeypatch.delenv("RAPID_SECRET", raising=False)
+
+    async def run(*arguments):
+        capsys.readouterr()
+        code = await asyncio.to_thread(main, ["status", "--timeout", "30", *map(str, arguments)])
+        out, err = capsys.readouterr()
+        return code, json.loads(out) if "--json" in arguments else out + err
+
+    return run
+
+
+@asynccontextmanager
+async def members(count, settings=LOCAL, **options):
+    async with AsyncExitStack() as stack:
+        first = Cluster(ANY, settings=settings, **options)
+        await first.bind()
+        others = [
+            Cluster(ANY, seeds=[first.endpoint], settings=settings, **options) for _ in range(count - 1)
+        ]
+        for member in (first, *others):
+            stack.push_async_callback(member.close)
+        await first.start()
+        await asyncio.gather(*(member.start() for member in others))
+        await asyncio.gather(*(member.wait_for(count) for member in (first, *others)))
+        yield first, *others
+
+
+async def test_members_under_a_secret_answer_only_who_has_it(status, monkeypatch, tmp_path):
+    secret = secrets.token_hex(32)
+    (tmp_path / "secret").write_text(secret)
+    async with members(3, tls=rapid.TLS.from_secret(secret), metadata={"password": "hunter2"}) as (a, b, c):
+        code, report = await status(
+            f"localhost:{b.endpoint.port}", "--secret-file", tmp_path / "secret", "--json"
+        )
+        assert (code, report["healthy"], report["findings"]) == (0, True, [])
+        assert sorted(row["address"] for row in report["members"]) == sorted(
+            str(m.endpoint) for m in (a, b, c)
+        )
+        assert {row["status"]["release"] for row in report["members"]} == {rapid.__version__}
+        assert not [word for word in (secret, "hunter2") if word in json.dumps(report)]
+
+        code, said = await status(a.endpoint)
+        assert (code, "needs a secret" in said) == (3, True)
+        monkeypatch.setenv("RAPID_SECRET", secrets.token_hex(32))
+        code, said = await status(a.endpoint)
+        assert (code, "the secrets differ" in said) == (3, True)
+
+
+async def test_a_member_answers_before_it_joins_and_while_its_loop_is_blocked(capsys):
+    cluster = Cluster(ANY, settings=LOCAL)
+    try:
+        address = str(await cluster.bind())
+        asking = asyncio.get_running_loop().run_in_executor(None, main, ["status", address])
+        deadline, said = time.monotonic() + 30, ""
+        while "PROBLEM" not in said and time.monotonic() < deadline:
+            time.sleep(0.05)  # noqa: ASYNC251 - the fault
+            said += capsys.readouterr().out
+        assert (await asking, "has not begun to join" in said) == (1, True)
+    finally:
+        await cluster.close()
+
+
+async def test_an_older_release_gets_a_row_and_is_no_problem(status, monkeypatch):
+    async with members(2) as (a, b):
+        service = type(transport_of(b)).__module__ + "._Service.service"
+        serve = rapid.transport.transport._Service.service
+
+        def serve_as_before(self, details):
+            is_unknown = details.method == STATUS_METHOD and self._transport is transport_of(b)
+            return None if is_unknown else serve(self, details)
+
+        monkeypatch.setattr(service, serve_as_before)
+        code, said = await status(a.endpoint)
+        [row] = [line for line in said.splitlines() if line.startswith(str(b.endpoint))]
+        assert (code, "0.3.0 or older" in row) == (0, True)
+
+
+@pytest.mark.parametrize(
+    "spoil",
+    [
+        lambda _: b"\xff",
+        lambda _: b"[" * 100_000,
+        lambda report: json.dumps(report | {"version": None}).encode(),
+        lambda report: json.dumps(report | {"work": [{"name": 1}]}).encode(),
+        lambda report: json.dumps(report | {"uptime": float("nan")}).encode(),
+    ],
+)
+async def test_a_malformed_answer_is_a_finding(status, spoil):
+    async with members(1) as (a,):
+        service = transport_of(a).status
+        describe = service.describe
+        service.describe = lambda with_members: spoil(json.loads(describe(with_members)))
+        code, said = await status(a.endpoint)
+        assert (code, "not the status of a member" in said) == (3, True)
+
+
+async def test_a_report_is_bounded_and_names_stay_text(status, monkeypatch):
+    async with (
+        members(1, cluster_name="shop") as (a,),
+        rapid.locks(a) as locks,
+        AsyncExitStack() as held,
+    ):
+        for number in range(60):
+            await held.enter_async_context(locks.hold(f"\x1b[31m{number}\n".ljust(255, "x")))
+        code, said = await status(a.endpoint, "--stuck-after", "0.001")
+        assert (code, "\x1b" in said, r"\x1b[31m0\n" in said) == (0, False, True)
+        [row] = (await status(a.endpoint, "--json"))[1]["members"]
+        assert (len(row["status"]["locks_held"]), row["status"]["omitted"]) == (50, ["locks_held"])
+        monkeypatch.setattr(member_report, "ANSWER_LIMIT", 8000)
+        [row] = (await status(a.endpoint, "--json"))[1]["members"]
+        assert 0 < len(row["status"]["locks_held"]) < 25
+        assert len(json.dumps(row["status"])) <= 8000
+
+
+async def test_malformed_and_flooding_requests_harm_no_member(status):
+    async def flood(address, body):
+        async with grpc.aio.insecure_channel(address, [("grpc.use_local_subchannel_pool", 1)]) as channel:
+            while not a.stats["rejected:status"] > 40:
+                call = channel.unary_unary(STATUS_METHOD)(body, metadata=[("rapid-members", "junk")])
+                assert await call.code() in (grpc.StatusCode.OK, grpc.StatusCode.RESOURCE_EXHAUSTED)
+
+    async with members(3, Settings.lan()) as (a, b, c):
+        view, began = a.view, time.monotonic()
+        await asyncio.gather(
+            *(flood(str(a.endpoint), body) for body in (b"", b"\xff" * 99, bytes(500_000)) * 4)
+        )
+        assert a.stats["status_requests"] <= BURST + RATE * (time.monotonic() - began)
+        assert (await status(a.endpoint))[0] == 0
+        assert a.view == b.view == c.view == view
+
+
+async def test_bad_arguments_and_a_closed_port(status):
+    for address in ("nowhere", "127.0.0.1:0", ""):
+        assert (await status(address))[0] == 2
+    assert (await status("127.0.0.1:1", "--tls-ca", "only-this.pem"))[0] == 2
+    code, report = await status(f"127.0.0.1:{free_port()},127.0.0.1:{free_port()}", "--json")
+    assert (code, report["healthy"], {row["failure"] for row in report["members"]}) == (3, False, {"refused"})
+
+
+@pytest.mark.verify
+async def test_a_hundred_members_are_asked_once_each(status):
+    async with members(100, Settings.wan()) as cluster:
+        await until(lambda: len({member.view.version for member in cluster}) == 1)
+        code, report = await status(cluster[50].endpoint, "--json")
+        assert (code, len(report["members"])) == (0, 100)
+        assert {member.stats["status_requests"] for member in cluster} == {1}
