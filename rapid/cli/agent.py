@@ -98,7 +98,7 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
     option(
         "--trim-cluster-name",
         action=argparse.BooleanOptionalAction,
-        help="drop spaces at the ends of a name from an argument or a variable, as 0.2.0 did (not by default)",
+        help="drop spaces at the ends of a name from an argument or a variable, as 0.2.0 did",
     )
     option("--state", metavar="FILE", help="a file from which the member resumes after a restart")
     option(

@@ -131,7 +131,7 @@ def test_bad_values_are_named_in_one_line(
 def test_every_field_is_an_argument(field: str) -> None:
     parser = argparse.ArgumentParser()
     configure(parser)
-    kept_from_the_list_of_processes = {"admin_token"}
+    kept_from_the_list_of_processes = {"admin_token", "secret"}
     found = {action.dest for action in parser._actions}
     assert (field in found) != (field in kept_from_the_list_of_processes)
 
