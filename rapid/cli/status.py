@@ -17,8 +17,8 @@ from rapid import __version__
 from rapid.agent.printable import printable
 from rapid.agent.sources import configured
 from rapid.agent.table import BOLD, styled, table
-from rapid.errors import EndpointError, RapidError
-from rapid.overlay.member import Endpoint
+from rapid.errors import EndpointError, RapidError, SettingsError
+from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.parsing import parse_address, parse_duration, split_list
 
 if TYPE_CHECKING:
@@ -50,7 +50,13 @@ def configure(parser: argparse.ArgumentParser) -> None:
         "Exit status: 0 for a healthy cluster, 1 for a sick one, 2 for bad arguments, 3 when no member gives"
         " its status."
     )
-    parser.add_argument("members", nargs="+", metavar="HOST:PORT", help="the address of any member")
+    parser.add_argument("members", nargs="*", metavar="HOST:PORT", help="the address of any member")
+    parser.add_argument(
+        "--seed-directory",
+        default=argparse.SUPPRESS,
+        metavar="DIRECTORY",
+        help="ask the members that have registered in this directory, whatever their ports",
+    )
     parser.add_argument(
         "--json", action="store_true", help="print all that the members say, as for a bug report"
     )
@@ -89,8 +95,21 @@ def run(args: argparse.Namespace) -> int:
         given = [parse_address(item) for text in args.members for item in split_list(text) or [text]]
         if any(endpoint.port == 0 for endpoint in given):
             raise EndpointError("invalid port 0: give the port that the member has chosen")
-        options = {name: value for name, value in vars(args).items() if name in _TLS_OPTIONS}
-        answers = asyncio.run(_inquire(given, configured(options, args.config).tls(), args.timeout))
+        options = {
+            name: value for name, value in vars(args).items() if name in (*_TLS_OPTIONS, "seed_directory")
+        }
+        config = configured(options, args.config)
+        if config.seed_directory and (not given or "seed_directory" in options):
+            given += _read_directory(config.seed_directory)
+        elif not given:
+            raise EndpointError("no member to ask: give its HOST:PORT, or --seed-directory")
+        if not given:
+            print(
+                f"rapid status: no living member has registered in {printable(config.seed_directory)}",
+                file=sys.stderr,
+            )
+            return 3
+        answers = asyncio.run(_inquire(given, config.tls(), args.timeout))
     except RapidError as problem:
         print(f"rapid status: {printable(problem)}", file=sys.stderr)
         return 2
@@ -99,6 +118,18 @@ def run(args: argparse.Namespace) -> int:
     if not any(answer.report for answer in answers):
         return 3
     return int(any(finding.is_problem for finding in findings))
+
+
+def _read_directory(path: str) -> list[Endpoint]:
+    from rapid.discovery import directory
+
+    async def read() -> list[Endpoint]:
+        return [as_endpoint(seed) for seed in await directory(path)()]
+
+    try:
+        return asyncio.run(read())
+    except OSError as problem:
+        raise SettingsError("seed_directory", f"cannot read {path}: {problem.strerror}") from None
 
 
 async def _inquire(given: Sequence[Endpoint], tls: TLS | None, seconds: float) -> list[Answer]:

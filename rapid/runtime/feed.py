@@ -79,7 +79,7 @@ class Feed:
         self.admin_url: str | None = None
         """Where the member's page and commands are served, if it knows."""
         self.journal: Journal = Journal()
-        self.listeners: list[Callable[[Change], None]] = []
+        self.listeners: list[Callable[[Change], object]] = []
         """Each gets every change at once, with the lock held. It must neither block nor raise."""
         self.since_view: list[Change] = []
         """The changes since the newest view that still hold."""

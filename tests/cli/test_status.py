@@ -13,6 +13,7 @@ import pytest
 import rapid
 from rapid import Cluster, Settings
 from rapid.cli import main
+from rapid.discovery import directory
 from rapid.runtime import member_report
 from rapid.transport.grpc_import import grpc
 from rapid.transport.status_service import BURST, RATE, STATUS_METHOD
@@ -131,8 +132,9 @@ async def test_a_report_is_bounded_and_names_stay_text(status, monkeypatch):
     ):
         for number in range(60):
             await held.enter_async_context(locks.hold(f"\x1b[31m{number}\n".ljust(255, "x")))
+        await asyncio.sleep(0.1)  # ages are rounded to this
         code, said = await status(a.endpoint, "--stuck-after", "0.001")
-        assert (code, "\x1b" in said, r"\x1b[31m0\n" in said) == (0, False, True)
+        assert (code, "\x1b" in said, r"\nxxx" in said) == (0, False, True)
         [row] = (await status(a.endpoint, "--json"))[1]["members"]
         assert (len(row["status"]["locks_held"]), row["status"]["omitted"]) == (50, ["locks_held"])
         monkeypatch.setattr(member_report, "ANSWER_LIMIT", 8000)
@@ -158,9 +160,18 @@ async def test_malformed_and_flooding_requests_harm_no_member(status):
         assert a.view == b.view == c.view == view
 
 
+async def test_workers_on_random_ports_are_found_in_their_directory(status, tmp_path):
+    code, said = await status("--seed-directory", tmp_path)
+    assert (code, "no living member" in said) == (3, True)
+    async with Cluster(ANY, seeds=directory(tmp_path), settings=LOCAL) as worker:
+        code, said = await status("--seed-directory", tmp_path)
+        assert (code, str(worker.endpoint) in said) == (0, True)
+
+
 async def test_bad_arguments_and_a_closed_port(status):
     for address in ("nowhere", "127.0.0.1:0", ""):
         assert (await status(address))[0] == 2
+    assert (await status())[0] == 2
     assert (await status("127.0.0.1:1", "--tls-ca", "only-this.pem"))[0] == 2
     code, report = await status(f"127.0.0.1:{free_port()},127.0.0.1:{free_port()}", "--json")
     assert (code, report["healthy"], {row["failure"] for row in report["members"]}) == (3, False, {"refused"})

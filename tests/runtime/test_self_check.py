@@ -264,7 +264,7 @@ def test_a_removal_carries_its_reason_on_every_member(reason):
 def test_refused_joiners_are_logged_once_a_minute_and_never_flood_the_log():
     async def join(network, address, **options):
         with pytest.raises(rapid.JoinError):
-            await network.add(address, **options)
+            await network.add(address, seeds=[network.members[0].endpoint], **options)
 
     async def main(network):
         await network.add(cluster_name="production")
