@@ -270,18 +270,20 @@ class TopicMember:
             await self._announce(sender)
             # after a suspension it was the sender that was out, and now its message can arrive
             silent = await peers._confirm(number, CONFIRM_TIMEOUT * (sender.node_id != node_id), again=True)
+        if sender is not None and self._announced and self._announced.done() and peers._is_confirmed():
+            self._announced = None  # first: a message that is late from now on needs a later update
+            await self._update(sender, {**self._metadata, SENDER_KEY: "1"})
         return Outcome(bool(peers.members), tuple(str(one.endpoint) for one in silent), self._where)
 
     async def _announce(self, sender: rapid.Cluster) -> None:
         """Become a member whose end calls ``missed``, because a message may still be on its way then."""
-
-        async def update() -> None:
-            with suppress(WaitTimeout, StateError):  # the member goes on asking, or has ended
-                await sender.update(metadata=self._metadata, timeout=ANNOUNCE_TIMEOUT)
-
         if self._announced is None:  # once, so that only the first callers wait for a lost quorum
-            self._announced = asyncio.create_task(update())
+            self._announced = asyncio.create_task(self._update(sender, self._metadata))
         await asyncio.wait([self._announced])
+
+    async def _update(self, sender: rapid.Cluster, metadata: dict[str, str]) -> None:
+        with suppress(WaitTimeout, StateError):  # the member goes on asking, or has ended
+            await sender.update(metadata=metadata, timeout=ANNOUNCE_TIMEOUT)
 
 
 def _votes(cluster: rapid.Cluster) -> bool:

@@ -213,6 +213,9 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     async def _confirm(self, number: int, seconds: float, *, again: bool = False) -> list[Member]:
         return await self._exchange.confirm(number, seconds, again=again)
 
+    def _is_confirmed(self) -> bool:
+        return not self._exchange.find_behind()
+
     async def flush(self, timeout: Duration | None = 10.0) -> None:  # noqa: ASYNC109 - as in rapid.blocking
         """Wait until each listener has received the messages so far, or is gone. It paces a fast publisher.
 

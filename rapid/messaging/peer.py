@@ -9,7 +9,7 @@ from rapid.overlay.member import Member
 SENDER_KEY = "rapid_sender"
 """In the metadata of a member that has no handler, and whose every message was confirmed before its caller
 went on. Its end loses nothing, so listeners neither poll it nor call ``missed`` for it. It removes the key
-before it gives up waiting for a listener."""
+before it gives up waiting for a listener, and restores it once all is confirmed."""
 
 
 def is_sender(member: Member) -> bool:

@@ -88,6 +88,8 @@ async def test_a_suspended_sender_causes_no_missed_and_goes_on(network, tmp_path
         resumed = emit("after")  # before it can know of its eviction
         network.resume(address)
         await resumed
+        await network.crash(address)
+        await asyncio.sleep(10)
         assert events == ["before", "other", "meanwhile", "after"]
 
 
