@@ -12,7 +12,8 @@ from typing import Any, NamedTuple
 import rapid
 from rapid.errors import BindError, StateError, WaitTimeout
 from rapid.messaging.block import Handler
-from rapid.messaging.peer import SENDER_KEY
+from rapid.messaging.peer import CONFIRMED, UNCONFIRMED
+from rapid.overlay.member import SENDER_KEY
 from rapid.runtime.advertise import AUTO
 from rapid.runtime.directory import Registration
 from rapid.runtime.seeds import Directory, as_seeds
@@ -259,7 +260,7 @@ class TopicMember:
                 only_sends=True,
                 has_joined=lambda: sender.status.view is not None,
             )
-        sender = rapid.Cluster(**options, metadata={**self._metadata, SENDER_KEY: "1"})
+        sender = rapid.Cluster(**options, metadata={**self._metadata, SENDER_KEY: CONFIRMED})
         return sender
 
     async def _confirm(self, peers: rapid.messages, number: int) -> Outcome:
@@ -272,18 +273,18 @@ class TopicMember:
             silent = await peers._confirm(number, CONFIRM_TIMEOUT * (sender.node_id != node_id), again=True)
         if sender is not None and self._announced and self._announced.done() and peers._is_confirmed():
             self._announced = None  # first: a message that is late from now on needs a later update
-            await self._update(sender, {**self._metadata, SENDER_KEY: "1"})
+            await self._update(sender, CONFIRMED)
         return Outcome(bool(peers.members), tuple(str(one.endpoint) for one in silent), self._where)
 
     async def _announce(self, sender: rapid.Cluster) -> None:
         """Become a member whose end calls ``missed``, because a message may still be on its way then."""
         if self._announced is None:  # once, so that only the first callers wait for a lost quorum
-            self._announced = asyncio.create_task(self._update(sender, self._metadata))
+            self._announced = asyncio.create_task(self._update(sender, UNCONFIRMED))
         await asyncio.wait([self._announced])
 
-    async def _update(self, sender: rapid.Cluster, metadata: dict[str, str]) -> None:
+    async def _update(self, sender: rapid.Cluster, state: str) -> None:
         with suppress(WaitTimeout, StateError):  # the member goes on asking, or has ended
-            await sender.update(metadata=metadata, timeout=ANNOUNCE_TIMEOUT)
+            await sender.update(metadata={**self._metadata, SENDER_KEY: state}, timeout=ANNOUNCE_TIMEOUT)
 
 
 def _votes(cluster: rapid.Cluster) -> bool:

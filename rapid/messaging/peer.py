@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 
-from rapid.overlay.member import Member
+from rapid.overlay.member import SENDER_KEY, Member
 
-SENDER_KEY = "rapid_sender"
-"""In the metadata of a member that has no handler, and whose every message was confirmed before its caller
-went on. Its end loses nothing, so listeners neither poll it nor call ``missed`` for it. It removes the key
-before it gives up waiting for a listener, and restores it once all is confirmed."""
+CONFIRMED, UNCONFIRMED = "confirmed", "unconfirmed"
+"""The values of ``SENDER_KEY``. A sender states the second before it gives up waiting for a listener."""
 
 
 def is_sender(member: Member) -> bool:
-    return SENDER_KEY in member.metadata
+    """Return whether a member has no handler, and each of its messages is confirmed before it goes on.
+
+    Its end loses nothing, so listeners neither poll it nor call ``missed`` for it.
+    """
+    return member.metadata.get(SENDER_KEY) == CONFIRMED
 
 
 class Peer:
