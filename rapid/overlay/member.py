@@ -111,6 +111,8 @@ LEVEL_0_2 = 3
 """The level of version 0.2: offers, agreed values, seats, sponsors, and the tree for alerts and votes."""
 LEVEL_0_3 = 4
 """The level of version 0.3; docs/design.md lists its features."""
+SENDER_KEY = "rapid.sender"
+"""In the metadata of a process that has joined only to send an adapter's messages."""
 LEVEL_KEY = "rapid.level"
 """The metadata key in which an upgraded member states its level, since its state file keeps its node id."""
 _LEVEL_MARK = b"rpd\xfe"
