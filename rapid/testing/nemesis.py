@@ -258,7 +258,12 @@ class Nemesis:
 
     def _strike(self, fault: Fault) -> None:
         self._strikes.append(strike := _Strike(fault, _name_victims(fault)))
+        # no loop runs here, and an eager task would begin on the one that ran last
         with self._network._test.entered():
+            self._loop.call_soon(self._create_task, strike)
+
+    def _create_task(self, strike: _Strike) -> None:
+        if not self._is_over:
             self._tasks.append(task := self._loop.create_task(self._endure(strike)))
             task.add_done_callback(self._network._check_task)
 

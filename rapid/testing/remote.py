@@ -80,9 +80,12 @@ class _Session:
                 self._server.wires.scheduler.fail(error)  # the caller may be gone, or catch it
             self._responses.send(lambda: response.done() or response.set_result(task))
 
+        def begin() -> None:
+            self._loop.create_task(_execute(request)).add_done_callback(respond)
+
         context = Context()
         context.run(current.set, self._server.process)
-        self._loop.create_task(_execute(request), context=context).add_done_callback(respond, context=context)
+        self._loop.call_soon(begin, context=context)
 
 
 async def _execute(request: Call) -> Any:
