@@ -231,10 +231,7 @@ class VirtualNetwork(Network):
         host = self._host(listen)
         if durable:
             options.setdefault("state", self._locate_state(host))
-        is_restart = host in self._programs
         program = self._programs[host] = MemberProgram(self, listen, app, options)
-        if is_restart:
-            return await program._restart()
         return await program.start([cluster.endpoint for cluster in self.members])
 
     def launch(self, main: Callable[[str], Awaitable[object]], listen: str | None = None) -> Program:

@@ -11,6 +11,7 @@ import pytest
 
 import rapid
 from rapid.testing import LeftSimulation, VirtualNetwork
+from rapid.testing.engine import escapes
 
 
 async def fail(*arguments):
@@ -39,6 +40,18 @@ def test_an_error_of_a_task_fails_the_run_whoever_keeps_the_task(fate, in_member
     with pytest.raises(KeyError) as failure:
         VirtualNetwork().run(main)
     assert "fail()" in failure.value.__notes__[0]
+
+
+@pytest.mark.parametrize("create", [asyncio.gather, asyncio.Task])
+def test_so_does_the_error_of_a_task_that_the_loop_has_not_created(create) -> None:
+    kept = []
+
+    async def main(network):
+        kept.append(create(fail()))
+        await asyncio.sleep(2)
+
+    with pytest.raises(KeyError):
+        VirtualNetwork().run(main)
 
 
 def test_an_error_that_is_handled_late_does_not_fail_the_run() -> None:
@@ -120,12 +133,14 @@ def test_a_function_for_a_thread_runs_inline_on_request() -> None:
     VirtualNetwork(inline_threads=True).run(main)
 
 
-def test_an_inline_function_that_waits_for_the_loop_fails_and_does_not_hang() -> None:
+@pytest.mark.parametrize("is_inline", [False, True])
+def test_a_blocking_wait_for_the_loop_fails_and_does_not_hang(is_inline, monkeypatch) -> None:
     async def main(network):
         asyncio.get_running_loop().call_later(1, (done := threading.Event()).set)
-        await asyncio.to_thread(done.wait)
+        await asyncio.to_thread(done.wait) if is_inline else done.wait()
 
-    with pytest.raises(LeftSimulation, match="make the function async"):
+    monkeypatch.setattr(escapes, "LONGEST_WAIT", 0.01)
+    with pytest.raises(LeftSimulation, match="queues and futures of asyncio"):
         VirtualNetwork(inline_threads=True).run(main)
 
 

@@ -17,16 +17,19 @@ from rapid.runtime.environment import environment
 if TYPE_CHECKING:
     from rapid.testing.engine.scheduler import Scheduler
 
+LONGEST_WAIT = 5.0
+"""Real seconds for which code may wait for a thread that was started before the run."""
 _REMEDIES = {
     "a thread": "replace it with a task",
     "another thread": "replace that thread with a task",
+    "a second thread": "use the events, queues and futures of asyncio",
     "a socket": "replace the client with a fake in memory",
     "a process": "replace it with a coroutine",
     "a signal": "leave the handler out",
 }
 _INLINE = "pass inline_threads=True to call the function on the event loop"
 _THREADS = {
-    "rapid.testing.engine.inline": ("this use of an inline function", "make the function async"),
+    "rapid.testing.engine.inline": ("a call within an inline function", "make the function async"),
     "rapid.blocking": ("rapid.blocking", "use rapid.Cluster and its async blocks"),
     "rapid.work.on_thread": ("a plain function of a block", "make it async"),
     "rapid.discovery": ("this seed provider", "give a list of addresses, or an async function"),
@@ -65,6 +68,7 @@ def refusing_escapes(scheduler: Scheduler) -> Iterator[None]:
     """Refuse threads and sockets in the virtual processes of a run."""
     _add_audit_hook()
     with ExitStack() as patches:
+        patches.enter_context(replaced(threading.Condition, "wait", _bounded_wait(threading.Condition.wait)))
         if sys.version_info < (3, 12):  # it audits no start of a thread
             for module, name in (threading, "_start_new_thread"), (_thread, "start_new_thread"):
                 patches.enter_context(replaced(module, name, _audited_start(getattr(module, name))))
@@ -80,6 +84,20 @@ def replaced(owner: object, name: str, value: object) -> Iterator[None]:
         yield
     finally:
         setattr(owner, name, original)
+
+
+def _bounded_wait(wait: Callable[[threading.Condition, float | None], bool]) -> Callable[..., bool]:
+    """Limit the waits of events, queues and concurrent futures. The loop that could end them stands still."""
+
+    def bounded(condition: threading.Condition, timeout: float | None = None) -> bool:
+        process: Any = environment()
+        if timeout is not None or not process.is_virtual or process.scheduler.has_ended:
+            return wait(condition, timeout)
+        if not wait(condition, LONGEST_WAIT):
+            refuse(process.scheduler, "a second thread", f"a wait that blocks for over {LONGEST_WAIT:g} s")
+        return True
+
+    return bounded
 
 
 def _audited_start(start: Callable[..., int]) -> Callable[..., int]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import copy_context
@@ -12,7 +11,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from rapid.runtime.environment import environment
-from rapid.testing.engine.escapes import refuse, replaced
+from rapid.testing.engine.escapes import replaced
 
 if TYPE_CHECKING:
     from rapid.testing.engine.scheduler import Scheduler
@@ -22,19 +21,10 @@ Result = TypeVar("Result")
 
 def call_inline(function: Callable[..., Result], *arguments: Any) -> Result:
     """Call a function as a worker thread would: without a running event loop."""
-    loop: Any = asyncio.get_running_loop()
-    wait, thread = threading.Condition.wait, threading.get_ident()
-
-    def refuse_to_wait(condition: threading.Condition, timeout: float | None = None) -> bool:
-        # events, queues and concurrent futures all wait here, and the loop that could wake them stands still
-        if threading.get_ident() == thread:
-            refuse(loop.scheduler, "a thread", "a wait")
-        return wait(condition, timeout)
-
+    loop = asyncio.get_running_loop()
     asyncio._set_running_loop(None)
     try:
-        with replaced(threading.Condition, "wait", refuse_to_wait):
-            return function(*arguments)
+        return function(*arguments)
     finally:
         asyncio._set_running_loop(loop)
 

@@ -89,7 +89,7 @@ def _end_after(main: Task, test: Process) -> None:
     for left in list(test.tasks):
         left.cancel()
     scheduler.run(lambda: not test.tasks, scheduler.now + GRACE)
-    gc.collect(1)  # a future reports its unhandled exception when it is freed
+    scheduler.collect()  # a future reports its unhandled exception when it is freed
 
 
 async def _await(main: Callable[[], Awaitable[Result]]) -> Result:

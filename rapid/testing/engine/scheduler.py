@@ -23,6 +23,11 @@ FREE_TURNS = 1000
 BUSY_TURN = 0.001
 TURNS_PER_COLLECTION = 20_000
 """Garbage is collected by the count of turns, because finalizers may schedule callbacks."""
+_STRANGERS = frozenset({asyncio.Task, vars(asyncio.tasks)["_GatheringFuture"]})
+
+
+def _find_loop(future: asyncio.Future[Any] | None) -> object:
+    return getattr(future, "_loop", None)
 
 
 def is_unhandled(task: Any) -> bool:
@@ -75,7 +80,7 @@ class Scheduler:
         """What has ended the run before its time."""
         self.runs_inline = False
         """Whether a function for a worker thread is called at once."""
-        self._failed_tasks: list[weakref.ref[asyncio.Task[Any]]] = []
+        self._watched: list[weakref.ref[asyncio.Future[Any]]] = []
         self._side_serials = itertools.count(-1 << 60)
         self._timers: list[tuple[float, int, Handle | Callable[[], object]]] = []
 
@@ -87,14 +92,26 @@ class Scheduler:
     def watch(self, task: asyncio.Task[Any]) -> None:
         """Remember a task that has ended with an exception, until some code retrieves that."""
         if is_unhandled(task):
-            self._failed_tasks.append(weakref.ref(task))  # a task that is freed reports itself
+            self._watched.append(weakref.ref(task))  # a task that is freed reports itself
+
+    def collect(self) -> None:
+        """Collect the young garbage, and watch the surviving tasks that no loop has created."""
+        # a gather takes the exception of its task, and a task may be constructed directly
+        young = (*gc.get_objects(0), *gc.get_objects(1))
+        strangers = [weakref.ref(one) for one in young if type(one) in _STRANGERS]
+        del young
+        gc.collect(1)
+        self._watched += [one for one in strangers if getattr(_find_loop(one()), "scheduler", None) is self]
 
     def take_unhandled(self) -> list[BaseException]:
         """Return the exceptions of tasks that no code has retrieved, the oldest first."""
         errors = []
-        for reference in self._failed_tasks:
+        for reference in self._watched:
             if (task := reference()) is not None and is_unhandled(task) and (error := task.exception()):
-                name = getattr(task.get_coro(), "__qualname__", "a coroutine")
+                if isinstance(error, asyncio.CancelledError):  # that is how a cancelled gather ends
+                    continue
+                coroutine = task.get_coro() if isinstance(task, asyncio.Task) else asyncio.gather
+                name = getattr(coroutine, "__qualname__", "a coroutine")
                 error.add_note(f"nothing handled this error of the task that ran {name}()")
                 errors.append(error)
         return errors
@@ -142,7 +159,7 @@ class Scheduler:
                     ready.append(event)
             self._run_ready()
             if not turn % TURNS_PER_COLLECTION:
-                gc.collect(1)
+                self.collect()
 
     def clear(self) -> None:
         """Forget all that is scheduled."""
