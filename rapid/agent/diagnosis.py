@@ -284,7 +284,7 @@ def _outsiders(facts: _Facts) -> Iterator[Finding]:
         yield Finding(
             "not_a_member",
             True,
-            f"{_names(reports)} is in no view ({state}): {reason}.",
+            f"Outside the view, and {state}: {_names(reports)}. The reason: {reason}.",
             "Start it again." if state == "closed" else remedy,
         )
 

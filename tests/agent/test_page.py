@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import pytest
 
 import rapid
-from rapid.admin import Admin
+from rapid.admin import Admin, _Routes
 from rapid.detection.alert import AlertReason, Status
 from rapid.overlay.member import Endpoint, Member
 from rapid.views.view import Evicted, QuorumLost, RejoinDelayed
@@ -544,7 +544,10 @@ async def test_long_text_direction_marks_and_ticks_displace_nothing() -> None:
         assert await page.evaluate(FITS)
 
 
-async def test_the_page_of_an_application_works_under_a_prefix_and_keeps_markup_as_text() -> None:
+async def test_the_page_of_an_application_works_under_a_prefix_and_keeps_markup_as_text(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(_Routes, "stream_seconds", 1.0)
     markup = "<img src=x onerror=alert(1)><b>"
 
     async def idle(*_: object) -> None:

@@ -52,7 +52,10 @@ class Site:
         self.expect(0, rf"healthy: .* Members: {count},", "grantor of locks($|[^ ]| [^(])")
 
     def rapid(self, *arguments):
-        command = self._operator.command(sys.executable, "-m", "rapid", *arguments)
+        return self.python("-m", "rapid", *arguments)
+
+    def python(self, *arguments):
+        command = self._operator.command(sys.executable, *arguments)
         done = run_command(*command, check=False, env=self._environment)
         return done.returncode, done.stdout + done.stderr
 
@@ -159,3 +162,43 @@ def test_a_stuck_lock(site):
     site.expect(1, f"PROBLEM: The lock 'invoice' is held by {site.at[1]} .*waiting: {site.at[2]}")
     site.processes[1].kill()
     site.expect(0, f"^{site.at[2]} .*1 held")
+
+
+FLOOD = """
+import asyncio, sys, time, grpc, rapid
+from collections import Counter
+from rapid.transport.credentials import Credentials
+
+credentials = Credentials(rapid.TLS.from_environment(), Counter())
+
+async def flood(number, until):
+    options = [*credentials.options, ("grpc.use_local_subchannel_pool", 1)]
+    async with grpc.aio.secure_channel(sys.argv[1], credentials.channel(), options) as channel:
+        while time.monotonic() < until:
+            # a third never waits for the answer, and the bodies are junk
+            ask = channel.unary_unary("/rapid.v1.Status/Ask")
+            await ask(bytes(number * 999), timeout=(5, 5, 0.02)[number % 3]).code()
+
+async def main():
+    await asyncio.gather(*(flood(number, time.monotonic() + 15) for number in range(60)))
+
+asyncio.run(main())
+"""
+
+
+def test_a_flood_of_requests_changes_no_view_and_interrupts_no_work(site):
+    site.form(3)
+
+    def read():
+        return [row["status"] for row in json.loads(site.rapid("status", site.at[1], "--json")[1])["members"]]
+
+    before = read()
+    assert site.python("-c", FLOOD, site.at[0]) == (0, "")
+    after = read()
+    assert [row["digest"] for row in after] == [row["digest"] for row in before]
+    assert all(row["ready"] for row in after)
+    lapses = [[row["counters"].get("lease_lapses", 0) for row in rows] for rows in (before, after)]
+    assert lapses[0] == lapses[1]
+    counters = after[0]["counters"]
+    print(f"answered {counters['status_requests']}, refused {counters['rejected:status']}")
+    assert counters["rejected:status"] > 1000

@@ -11,7 +11,9 @@ import rapid
 from rapid import MemberState
 from rapid.integrations import health
 from rapid.log import Log
+from rapid.protocol.outputs import LeaseRenewed
 from rapid.testing import VirtualNetwork
+from tests.support.internals import driver_of
 
 
 @pytest.fixture
@@ -108,6 +110,48 @@ def test_a_failover_makes_no_survivor_unready_and_prints_nothing(printed, silent
             await asyncio.sleep(0.5)
         assert await take(members[0]) == "granted"
         assert not [line for member in members for line in printed_by(printed, member)]
+
+    VirtualNetwork().run(main)
+
+
+@pytest.mark.parametrize("voters", [1, 3])
+def test_a_long_hand_off_or_owning_nothing_makes_no_member_unready(voters):
+    async def app(cluster):
+        async def drain(*_):
+            await asyncio.sleep(80)
+
+        async def run(*_):
+            await asyncio.Event().wait()
+
+        async with rapid.shards(cluster, 3, run, drain=drain, handoff_timeout=90):
+            await run()
+
+    async def main(network):
+        members = [await network.add(app=app)]
+        await asyncio.sleep(40)
+        members += [await network.add(app=app, votes=number < voters) for number in range(1, 5)]
+        for _ in range(60):
+            assert all(member.status.is_ready for member in members)
+            await asyncio.sleep(2)
+        assert not logged(network, "this member's work is blocked")
+
+    VirtualNetwork().run(main)
+
+
+def test_a_member_that_gets_no_lease_is_not_ready(monkeypatch):
+    async def main(network):
+        [member], _ = await start_with_locks(network, 1)
+        driver = driver_of(member)
+        happened = driver._happened
+        monkeypatch.setattr(
+            driver, "_happened", lambda event: isinstance(event, LeaseRenewed) or happened(event)
+        )
+        await asyncio.sleep(15)
+        assert member.status.is_ready
+        await asyncio.sleep(10)
+        assert (member.status.is_ready, "no lease" in member.status.reason) == (False, True)
+        monkeypatch.undo()
+        await network.until(lambda: member.status.is_ready, timeout=10)
 
     VirtualNetwork().run(main)
 
