@@ -67,14 +67,19 @@ class Credentials:
                 return
             end, field = expiring
             self._next_warning = min(now + DAY, end) if now < end else now + DAY
-        fields = {
-            "certificate": os.fspath(getattr(self.tls, field)),
-            "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(end)),
-        }
+        path = os.fspath(getattr(self.tls, field))
+        expires = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(end))
         if now < end:
-            log.warning(EXPIRING, **fields, consequence="renew it, or connections will fail")
+            log.warning(
+                EXPIRING, certificate=path, expires=expires, consequence="renew it, or connections will fail"
+            )
         else:
-            log.error(EXPIRED, **fields, consequence="new connections fail until it is renewed")
+            log.error(
+                EXPIRED,
+                certificate=path,
+                expires=expires,
+                consequence="new connections fail until it is renewed",
+            )
 
     def server(self) -> grpc.ServerCredentials:
         """Return the credentials of a server, which uses the newest certificate for each handshake."""
