@@ -80,8 +80,8 @@ def test_an_integration_imports_what_its_extra_has(module: str) -> None:
 
 
 def test_the_library_does_not_know_its_integrations() -> None:
-    # programs may use them: the agent, the commands
-    others = ("integrations", "declarative", "agent", "cli", "__pycache__")
+    # programs may use them: the agent with its application for other members, the commands
+    others = ("integrations", "declarative", "agent", "admin.py", "cli", "__pycache__")
     layers = [p for p in PACKAGE.iterdir() if p.name not in others]
     files = [file for layer in layers for file in ([layer] if layer.is_file() else layer.rglob("*.py"))]
     sources = [file for file in files if file.suffix == ".py"]
