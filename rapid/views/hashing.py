@@ -12,7 +12,7 @@ from xxhash import xxh3_64_intdigest
 
 from rapid.arguments import require_callable, require_whole
 from rapid.errors import PlacementError, SettingsError
-from rapid.overlay.member import Member
+from rapid.overlay.member import SENDER_KEY, Member
 
 Where = Callable[[Member], bool]
 """A function that returns whether a member is eligible. It must depend on the member alone."""
@@ -26,7 +26,10 @@ _SPAN = 2.0**-64
 
 
 def eligible(members: Iterable[Member], role: str | None, where: Where | None) -> tuple[Member, ...]:
-    """The members with this ``role`` in their metadata for which ``where`` holds; None does not restrict."""
+    """The members with this ``role`` in their metadata for which ``where`` holds; None does not restrict.
+
+    A script that only sends is never eligible: it would do no leader's work, and serve no key.
+    """
     if role is not None and not isinstance(role, str):
         raise SettingsError("role", f"{role!r} is not a str; take one")
     if where is not None:
@@ -34,7 +37,9 @@ def eligible(members: Iterable[Member], role: str | None, where: Where | None) -
     return tuple(
         member
         for member in members
-        if (role is None or member.metadata.get("role") == role) and (where is None or where(member))
+        if SENDER_KEY not in member.metadata
+        and (role is None or member.metadata.get("role") == role)
+        and (where is None or where(member))
     )
 
 
