@@ -275,7 +275,7 @@ async def test_a_blocking_call_on_an_event_loop_raises_instead_of_blocking_it() 
     await asyncio.to_thread(a.leave)
 
 
-def test_an_error_in_the_with_block_closes_the_member_without_leaving() -> None:
+def test_a_member_leaves_after_an_error_in_the_with_block() -> None:
     def block() -> None:
         with member(a):
             a.wait_for(3, timeout=10)
@@ -286,7 +286,7 @@ def test_an_error_in_the_with_block_closes_the_member_without_leaving() -> None:
         with pytest.raises(KeyError, match="mine"):
             block()
         gone = next(change for change in changes if isinstance(change, ViewChange) and change.removed)
-        assert [removal.left for removal in gone.removed] == [False]
+        assert [removal.left for removal in gone.removed] == [True]
 
 
 @pytest.mark.parametrize("blocked", ["wait_for", "changes", "start"])

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from types import FrameType
 
 from rapid.errors import JoinError
+from rapid.runtime import sigterm
 
 
 @asynccontextmanager
@@ -24,7 +25,7 @@ async def abort_on_signal() -> AsyncIterator[None]:
     handlers = {
         int(number): handler
         for number in (signal.SIGTERM, signal.SIGINT)
-        if on_main_thread and callable(handler := signal.getsignal(number))
+        if on_main_thread and callable(handler := signal.getsignal(number)) and not sigterm.is_own(handler)
     }
     received: list[str] = []
     is_open = True

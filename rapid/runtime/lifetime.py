@@ -23,6 +23,7 @@ from rapid.log_thread import FLUSH_TIMEOUT
 from rapid.overlay.member import (
     Endpoint,
 )
+from rapid.runtime import sigterm
 from rapid.runtime.causes import explain_error
 from rapid.runtime.environment import environment
 from rapid.runtime.feed import Feed
@@ -72,10 +73,10 @@ class Lifetime:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Leave and close; after an error of the application's own, only close.
+        """Leave and close.
 
-        A cancellation, KeyboardInterrupt and SystemExit are ordinary ends: this member leaves, within
-        ``settings.exit_timeout``, and what was raised goes on. A second cancellation closes at once.
+        After an exception or a cancellation this member leaves within ``settings.exit_timeout``, and what was
+        raised goes on. A second cancellation closes at once.
         Nothing is done in a child that was forked inside of the block.
 
         A member with ``state`` is only closed, however the block ends, and stays a member: call :meth:`leave`
@@ -98,9 +99,10 @@ class Lifetime:
                     await self._abandon()
             elif error is None:
                 await self.leave()
-            elif isinstance(error, _ORDINARY) and not (self._run and self._run.lease.hurried):
-                async with asyncio.timeout(timeout):
-                    await self.leave()
+            elif not (self._run and self._run.lease.hurried):
+                with suppress(StateError):  # a member that has failed must not hide the block's exception
+                    async with asyncio.timeout(timeout):
+                        await self.leave()
         except (LeaveTimeout, TimeoutError) as late:
             # an unfinished departure does not turn the end of the block into an error
             reason = str(late) or f"not within {timeout:.1f} s"
@@ -140,6 +142,8 @@ class Lifetime:
             async with asyncio.timeout(BIND_TIMEOUT):
                 async with loaded("rapid.runtime.member_run"):
                     run = self._run = self._create_run()
+                if self._options.leave_at_sigterm and not run.environment.is_virtual:
+                    sigterm.register(run)
                 bound = run.bind(self._listen, self._advertise)
                 if self._closed:  # by another thread, which has not seen the run yet
                     raise StateError("the member was closed before it listened")
@@ -215,6 +219,8 @@ class Lifetime:
             self._feed.close(None)
         else:
             await self._wait_for_end(self._run.stop(), CLOSE_TIMEOUT)
+            if not self._run.environment.is_virtual:
+                sigterm.restore_default()
 
     def _require_view(self) -> View:
         """Return the newest view; raise StateError while there is none."""

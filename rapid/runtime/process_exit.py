@@ -11,6 +11,7 @@ from concurrent.futures import Future, wait
 from typing import Protocol
 
 from rapid.log import flush
+from rapid.runtime import sigterm
 
 MARGIN = 0.5
 """Seconds that a member may take to free its port, in addition to its own ``exit_timeout``."""
@@ -44,12 +45,14 @@ def register(member: Retiring) -> None:
 def unregister(member: Retiring) -> None:
     """Forget a member that has ended."""
     _members.discard(member)
+    sigterm.unregister(member)
 
 
 def retire_all() -> None:
     """Retire all members of this process at the same time, and wait until they have ended or time out."""
     if _pid != os.getpid():
         return
+    sigterm.await_end()
     members = list(_members)
     _members.clear()
     wait(

@@ -342,7 +342,7 @@ async def test_a_block_of_a_generator_that_is_closed_has_left(others: list[rapid
     await until(lambda: cluster._feed.closed)
 
 
-async def test_a_block_that_fails_is_closed_without_leaving(others: list[rapid.Change]) -> None:
+async def test_a_block_that_fails_has_left(others: list[rapid.Change]) -> None:
     cluster = joining(others)
 
     async def fail() -> None:
@@ -352,7 +352,7 @@ async def test_a_block_that_fails_is_closed_without_leaving(others: list[rapid.C
 
     with pytest.raises(ZeroDivisionError):
         await fail()
-    assert not feed_of(cluster).departs
+    await until(lambda: gone(others) == [True])
 
 
 async def test_a_start_that_waits_for_more_than_come_leaves_what_it_had_entered(
