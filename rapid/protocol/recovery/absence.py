@@ -53,6 +53,10 @@ class Absence:
         """Whether this member knows of a gap that the agreed values do not show yet."""
         return self._gap is not None
 
+    def may_hold(self, now: float) -> bool:
+        """Return whether this member may ask for a lease, and take one."""
+        return not self.awaits_gap
+
     def may_grant(self, now: float) -> bool:
         """Return whether this voter has dealt with its last absence."""
         is_absent = self._began is not None or self._context.embargo.is_outranked
