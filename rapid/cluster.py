@@ -110,6 +110,9 @@ class Cluster(Lifetime):
             Each member needs a file of its own, on a local disk. It is only for the same address,
             ``cluster_name`` and ``settings.k``. Never put back an older copy: the member would contradict
             itself.
+        leave_at_sigterm: Whether this member leaves at a SIGTERM that the program neither handles nor
+            ignores. The signal then ends the process, after ``settings.lease`` and ``settings.exit_timeout``
+            at the latest.
 
     Raises:
         EndpointError: An address is not valid.
@@ -137,6 +140,7 @@ class Cluster(Lifetime):
         cluster_id: str | None = None,
         cluster_name: str = "",
         state: str | PathLike[str] | None = None,
+        leave_at_sigterm: bool = True,
     ) -> None:
         own = as_endpoint(listen)
         advertised = as_advertised(advertise)
@@ -154,6 +158,7 @@ class Cluster(Lifetime):
             cluster_id=None if cluster_id is None else _cluster_id(cluster_id),
             cluster_name=cluster_name,
             state=state,
+            leave_at_sigterm=leave_at_sigterm,
             release=__version__,
         )
         if is_wildcard((known_as := advertised or own).host):

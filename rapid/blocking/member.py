@@ -67,6 +67,7 @@ class Cluster:
         cluster_id: str | None = None,
         cluster_name: str = "",
         state: str | PathLike[str] | None = None,
+        leave_at_sigterm: bool = True,
     ) -> None:
         self._cluster = cluster.Cluster(
             listen,
@@ -84,6 +85,7 @@ class Cluster:
             cluster_id=cluster_id,
             cluster_name=cluster_name,
             state=state,
+            leave_at_sigterm=leave_at_sigterm,
         )
 
     def __enter__(self) -> Self:
@@ -93,8 +95,7 @@ class Cluster:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Leave and close; after an error in the block, and with ``state``, only close. Nothing happens in a
-        forked child."""
+        """Leave and close; with ``state``, only close. Nothing happens in a forked child."""
         if isinstance(error, GeneratorExit):  # unlike a coroutine, a thread can wait for the end
             kind = error = trace = None
         if self._cluster._is_mine:

@@ -191,6 +191,16 @@ class MemberRun:
         self._left.add_done_callback(lambda _: self._driver.stop())
         return self._driver.stop(self.exit_timeout if self.is_bound else 0.0)
 
+    @property
+    def departure_timeout(self) -> float:
+        """Seconds that :meth:`depart` may take."""
+        return self.exit_timeout + (self.lease.durations.longest if self.lease.is_wanted else 0.0)
+
+    def depart(self) -> Future[None]:
+        """As :meth:`retire`, for a program that is halted: the request waits until its lease has ended."""
+        self._driver.stop(self.departure_timeout)  # the first limit counts
+        return self.retire()
+
     def stop(self) -> Future[None]:
         """Stop at once. The future is done when the port is free."""
         return self._driver.stop()

@@ -36,6 +36,7 @@ class Options(NodeOptions):
     health_check: HealthCheck | None = None
     tls: TLS | None = None
     state: str | os.PathLike[str] | None = None
+    leave_at_sigterm: bool = True
     release: str = ""
     """The version of the library, for the status."""
 
@@ -52,6 +53,7 @@ class Options(NodeOptions):
         if self.state is not None and not (self.state and isinstance(self.state, str | os.PathLike)):
             raise SettingsError("state", f"{self.state!r} is not a path; give that of a file")
         require_bool("votes", self.votes)
+        require_bool("leave_at_sigterm", self.leave_at_sigterm)
         require_flag("rejoin", self.rejoin)
         require_flag("merge", self.merge)
         require_whole("bootstrap_expect", self.bootstrap_expect, 1, 10_000)
