@@ -69,8 +69,11 @@ class Absence:
         self._looks_until = now + QUESTIONS * settings.probe_timeout
         self._watches_until = now + embargo_time(settings)
 
+    def is_looking(self, now: float) -> bool:
+        return now < self._looks_until
+
     def end_look(self) -> None:
-        """Stop waiting for the seeds, because all of them are in the view."""
+        """Stop waiting for the seeds, because none of them can be in another cluster."""
         self._looks_until = -inf
 
     def on_late_input(self, due: float, now: float) -> None:

@@ -60,6 +60,16 @@ class Embargo:
         if notice is not None or recent:
             self.adopt(notice or EmbargoNotice(FOUNDING, self._duration), now)
 
+    @property
+    def is_first(self) -> bool:
+        """Whether the embargo of the founding lasts, and no rival has prolonged it."""
+        return self.recent and self._serial == FOUNDING
+
+    def lift(self) -> None:
+        """End the embargo early, because no other cluster can be working."""
+        self.until = -inf
+        self._end()
+
     def restart(self, now: float, rival: ClusterId | None = None, contact: Endpoint | None = None) -> None:
         """Begin the whole embargo anew."""
         self.adopt(EmbargoNotice(max(self._serial, FOUNDING) + 1, self._duration, rival, contact), now)

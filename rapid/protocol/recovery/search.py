@@ -41,7 +41,7 @@ class Search:
         self._evicted: dict[Endpoint, float] = {}
         """The seeds that answer as evicted processes of this cluster, and until when that counts."""
         self._looked_up_at = -inf
-        self._is_idle = False
+        self._is_idle = self._awaits_lookup = False
         self._offered: tuple[Configuration | None, bool] = None, False
         """A view, and whether it has an offer."""
         self.due = inf
@@ -55,11 +55,14 @@ class Search:
         if was_idle and not self._is_idle and (targets or context.has_discovery):
             context.absence.begin_look(now)
             self._search(targets, now, looks_up=True)
+            self._awaits_lookup = context.has_discovery
+        elif not (targets or self._awaits_lookup):
+            context.absence.end_look()
         self.due = min(self.due, now + self._pause(targets))
 
     def on_lookup(self, before: tuple[Endpoint, ...], now: float) -> None:
         """Probe the addresses that a lookup has just added."""
-        targets = self._targets(now)
+        targets, self._awaits_lookup = self._targets(now), False
         if not targets:
             self._context.absence.end_look()
         if self._context.seeds != before:
