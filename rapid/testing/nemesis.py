@@ -16,7 +16,7 @@ from rapid.testing.faults import ActiveFault, Fault
 from rapid.testing.network import Located, each_of
 
 if TYPE_CHECKING:
-    from rapid.testing.virtual_network import VirtualNetwork
+    from rapid.testing.virtual_faults import VirtualFaults
 
 OwnKind = Callable[[str, float], Awaitable[object]]
 Kinds = Iterable[str | OwnKind] | Mapping[Any, float]
@@ -84,7 +84,7 @@ class Nemesis:
 
     def __init__(
         self,
-        network: VirtualNetwork,
+        network: VirtualFaults,
         seconds: float,
         targets: list[str],
         own: dict[str, OwnKind],
@@ -277,7 +277,12 @@ class Nemesis:
                     network.note(f"{fault.kind} {name}")
                     await self._own[fault.kind](network._address(network._host(name)), fault.seconds)
             else:
-                begun = await self._begin(fault, strike.victims)
+                first = len(network.faults)
+                try:
+                    begun = await self._begin(fault, strike.victims)
+                except asyncio.CancelledError:  # a stop takes time, and has begun already
+                    begun = network.faults[first : first + 1]
+                    raise
                 await asyncio.sleep(until - network.now)
         finally:
             strike.ended = network.now

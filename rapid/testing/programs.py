@@ -12,7 +12,7 @@ from rapid.errors import JoinError, StateError
 from rapid.overlay.member import Endpoint, as_endpoint
 
 if TYPE_CHECKING:
-    from rapid.testing.virtual_network import VirtualNetwork
+    from rapid.testing.virtual_hosts import VirtualHosts
 
 App = Callable[[Cluster], Awaitable[object]]
 
@@ -23,9 +23,7 @@ BACKOFF = 1.0
 class Program:
     """Your program on one host, as :meth:`VirtualNetwork.launch` returns it. Faults take it as a member."""
 
-    def __init__(
-        self, network: VirtualNetwork, address: str, main: Callable[[str], Awaitable[object]]
-    ) -> None:
+    def __init__(self, network: VirtualHosts, address: str, main: Callable[[str], Awaitable[object]]) -> None:
         self._network, self._address, self._main = network, address, main
         self._task: asyncio.Task[Any] | None = None
 
@@ -83,7 +81,7 @@ class MemberProgram(Program):
     """A member that the network itself creates, with its ``app``."""
 
     def __init__(
-        self, network: VirtualNetwork, listen: str | Endpoint, app: App | None, options: dict[str, Any]
+        self, network: VirtualHosts, listen: str | Endpoint, app: App | None, options: dict[str, Any]
     ) -> None:
         super().__init__(network, str(listen), lambda _: self._restart())
         self.options = options

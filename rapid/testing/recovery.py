@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING
 from rapid.errors import WaitTimeout
 
 if TYPE_CHECKING:
-    from rapid.testing.virtual_network import VirtualNetwork
+    from rapid.testing.virtual_hosts import VirtualHosts
 
 POLL = 0.1
 
 
 async def await_health(
-    network: VirtualNetwork, members: list[str], seconds: float, problem: str, *, steady: int = 0
+    network: VirtualHosts, members: list[str], seconds: float, problem: str, *, steady: int = 0
 ) -> None:
     """Wait until these programs have started, and their members are ready in one view of running hosts.
 
@@ -33,7 +33,7 @@ async def await_health(
         await asyncio.sleep(POLL)
 
 
-def _find_problems(network: VirtualNetwork, members: list[str]) -> Iterator[str]:
+def _find_problems(network: VirtualHosts, members: list[str]) -> Iterator[str]:
     # a program that has ended by itself is not waited for
     hosts = {
         host.machine.name: host

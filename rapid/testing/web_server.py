@@ -10,7 +10,7 @@ from rapid.errors import StateError
 from rapid.testing.programs import Program
 
 if TYPE_CHECKING:
-    from rapid.testing.virtual_network import VirtualNetwork
+    from rapid.testing.virtual_hosts import VirtualHosts
 
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
@@ -27,7 +27,7 @@ class WebServer(Program):
     reaches the client's code.
     """
 
-    def __init__(self, network: VirtualNetwork, address: str, create: Callable[[], Application]) -> None:
+    def __init__(self, network: VirtualHosts, address: str, create: Callable[[], Application]) -> None:
         super().__init__(network, address, self._live)
         self._create = create
         self._app: Application | None = None

@@ -72,10 +72,11 @@ async def test_a_cluster_that_does_not_recover_fails_the_call(network) -> None:
         await network.inject_faults(20, kinds=["jump"], recovery=20)
 
 
+@pytest.mark.parametrize(("kind", "at"), [("crash", 1), ("restart", 2.99)])
 @virtual
-async def test_a_cancellation_ends_all_faults(network) -> None:
+async def test_a_cancellation_ends_all_faults(network, kind, at) -> None:
     await network.start(3)
-    faults = [Fault("crash", "m2", at=1, seconds=50), Fault("crash", "m3", at=4, seconds=50)]
+    faults = [Fault(kind, "m2", at=at, seconds=50), Fault("crash", "m3", at=4, seconds=50)]
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(network.inject_faults(60, faults=faults), 3)
     await asyncio.sleep(10)

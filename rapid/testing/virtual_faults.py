@@ -1,0 +1,352 @@
+"""The faults of a virtual network: each begins by a call, and can end by itself."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from datetime import datetime
+from functools import partial
+from math import inf
+from typing import Any, overload
+
+from rapid.arguments import require_bool, require_number
+from rapid.cluster import Cluster
+from rapid.durations import Duration, require_seconds
+from rapid.errors import SettingsError
+from rapid.settings import Settings
+from rapid.testing.engine.process import Process
+from rapid.testing.engine.wires import Condition, Host
+from rapid.testing.faults import ActiveFault
+from rapid.testing.network import Located, each_of
+from rapid.testing.programs import Program
+from rapid.testing.virtual_hosts import Hosts, Launched, VirtualHosts
+
+
+class VirtualFaults(VirtualHosts):
+    """The part of :class:`VirtualNetwork` that breaks processes, links and clocks."""
+
+    def __init__(self, settings: Settings | None, seed: int, wall_clock: datetime) -> None:
+        super().__init__(settings, seed, wall_clock)
+        self._faults: list[ActiveFault] = []
+        self._cuts: dict[ActiveFault, Condition] = {}
+        self._suspensions: dict[Process, list[ActiveFault]] = {}
+        self._rates: dict[Host, dict[object, float]] = {}
+
+    @property
+    def faults(self) -> list[ActiveFault]:
+        """All faults so far, random or not, with the times at which they began and ended."""
+        return list(self._faults)
+
+    # processes
+
+    async def crash(self, *members: Located, silent: bool = False) -> ActiveFault:
+        """Kill processes: their tasks take no further step, and run no ``finally`` before the run has ended.
+
+        Args:
+            members: The members or addresses.
+            silent: Whether the hosts lose power. Otherwise their connections break and their ports refuse.
+
+        Returns:
+            The fault. Its end starts the programs again, as often as they fail to join.
+        """
+        hosts = self._announce("power off" if silent else "crash", members)
+        fault = self._track("crash", hosts, partial(self._revive, hosts))
+        for host in hosts:
+            self._kill(host, fault, silent=silent)
+        await asyncio.sleep(0)  # a process that kills itself ends here
+        return fault
+
+    async def stop(self, *members: Located, grace: Duration = 30.0) -> ActiveFault:
+        """End programs in good order, as a deployment does with SIGTERM, and wait for their processes to end.
+
+        An ``app`` or a launched program is cancelled, and a web server shuts down. The member then hands its
+        work off and leaves, unless it is durable.
+
+        Args:
+            members: The members or programs.
+            grace: Seconds after which a process is killed.
+
+        Returns:
+            The fault. Its end starts the programs again.
+        """
+        require_positive("grace", grace := require_seconds("grace", grace))
+        programs = [self._program(self._host(member)) for member in members]
+        hosts = self._announce("stop", members)
+        fault = self._track("stop", hosts, partial(self._revive, hosts))
+
+        async def stop(host: Host, program: Program) -> None:
+            process = host.process
+            try:
+                if not process.is_dead:
+                    _, late = await asyncio.wait([self.spawn(program, program._stop())], timeout=grace)
+                    if late:
+                        self.note(f"kill {host.machine.name}, which has not ended in {grace:g} s")
+            finally:
+                # it may have been killed and restarted meanwhile
+                if host.process is process and not self._scheduler.has_ended:
+                    self._kill(host, fault, silent=host.is_off)
+
+        await asyncio.gather(*map(stop, hosts, programs))
+        return fault
+
+    @overload
+    async def restart(self, member: Launched) -> Launched: ...  # type: ignore[overload-overlap]  # the first wins
+    @overload
+    async def restart(self, member: Located) -> Cluster: ...
+    async def restart(self, member: Located) -> Any:
+        """Start a member or program again with the same address, arguments, ``app`` and state file.
+
+        Its process is killed first if it still runs. A member that was given no ``seeds`` finds all running
+        members, also those that restart with it.
+
+        Returns:
+            The new member, or the :class:`Program`.
+        """
+        program = self._program(host := self._host(member))
+        if not host.process.is_dead:
+            await self.crash(member)
+        self.note(f"restart {host.machine.name}")
+        return await program._restart()
+
+    def suspend(self, *members: Located, sleep: bool = False) -> ActiveFault:
+        """Stop processes until :meth:`resume` or the end of the fault, as SIGSTOP does. Their clocks go on.
+
+        Args:
+            members: The members or addresses.
+            sleep: Whether the whole hosts sleep. Then ``loop.time()`` and all timers stand still, as on
+                Linux, while leases and the wall clock go on.
+        """
+        hosts = self._announce("put to sleep" if sleep else "suspend", members)
+        stopped = {host: host.process for host in hosts if not host.process.is_dead}
+
+        def undo() -> None:
+            held = {process for process in stopped.values() if self._is_held(process)}
+            if free := [host for host, one in stopped.items() if not (one.is_dead or one in held)]:
+                self.resume(*map(self._address, free))
+
+        fault = self._track("suspend", hosts, undo)
+        for host, process in stopped.items():
+            self._suspensions.setdefault(process, []).append(fault)
+            process.suspend(sleep=sleep)
+            host.is_off |= sleep
+        self._wires.changed()
+        return fault
+
+    def resume(self, *members: Located) -> None:
+        """Let suspended processes go on."""
+        for host in self._announce("resume", members):
+            if not host.process.is_dead:
+                host.process.resume()
+                host.is_off = False
+                self._forget_suspensions(host.process)
+        self._wires.changed()
+
+    def block(self, member: Located, seconds: Duration) -> ActiveFault:
+        """Block the application's event loop, as ``time.sleep()`` would. The library's thread goes on."""
+        require_positive("seconds", seconds := require_seconds("seconds", seconds))
+        (host,) = self._announce(f"block for {seconds:g} s the event loop of", [member])
+        host.process.block()
+        fault = self._track("block", [host], host.process.unblock)
+        self._scheduler.call_at(self.now + seconds, fault.end)
+        return fault
+
+    # links
+
+    def partition(self, *sides: Located | Iterable[Located]) -> ActiveFault:
+        """Let members reach only those on their own side; see :meth:`Network.partition`."""
+        listed = [each_of(side) for side in sides]
+        fault = super().partition(*listed)
+        self.note("partition " + " | ".join(_listed(map(self._host, side)) for side in listed))
+        return fault
+
+    def isolate(self, *members: Located) -> ActiveFault:
+        """Cut a group off from all other hosts. Unlike partitions, several such faults can overlap."""
+        hosts = self._announce("isolate", members)
+        condition = Condition(lambda one, other: (one in hosts) != (other in hosts), {"is_cut": True})
+        return self._impose("isolate", hosts, condition, f"isolate {_listed(hosts)}")
+
+    def cut(self, source: Hosts, target: Hosts) -> ActiveFault:
+        """Drop the packets of one direction until :meth:`heal` or the end of the fault.
+
+        Args:
+            source: A member, an address, a list of these, or None for all present hosts.
+            target: The same.
+        """
+        sources, targets = self._hosts(source), self._hosts(target)
+        self.note(text := f"cut from {_listed(sources)} to {_listed(targets)}")
+        named = [*(() if source is None else sources), *(() if target is None else targets)]
+        condition = Condition(lambda a, b: a in sources and b in targets and a is not b, {"is_cut": True})
+        return self._impose("cut", named, condition, text)
+
+    def heal(self) -> None:
+        """End the partition and all cuts. Latency, bandwidth and loss stay."""
+        self.note("heal")
+        for fault, condition in self._cuts.items():
+            if fault.ended == inf:
+                fault._expire()
+                self._wires.lift(condition)
+        self._cuts.clear()
+        super().heal()
+
+    def link(
+        self,
+        source: Hosts = None,
+        target: Hosts = None,
+        *,
+        latency: Duration | tuple[Duration, Duration] | None = None,
+        bandwidth: float | None = None,
+        loss: float | None = None,
+        both: bool = False,
+    ) -> ActiveFault:
+        """Set the latency, bandwidth or loss of one direction; without hosts, of all links, also later ones.
+
+        Args:
+            source: A member, an address, a list of these, or None for all hosts.
+            target: The same.
+            latency: Seconds for one way, or the least and the most. At first 0.2 to 1 ms.
+            bandwidth: Bytes per second for each pair of hosts, shared by its connections. At first ``inf``.
+            loss: The fraction of packets that are lost, from 0 to 1. As in TCP, a lost packet is sent again
+                after a timeout that doubles from 0.2 s, and holds up the rest of its connection.
+            both: Whether the opposite direction gets the same.
+
+        Returns:
+            The fault. After its end the links are as the other calls have set them.
+        """
+        bounds = None if latency is None else _read_latency(latency)
+        if bandwidth is not None:
+            require_positive("bandwidth", bandwidth)
+        if loss is not None:
+            require_number("loss", loss)
+            if not 0 <= loss <= 1:
+                raise SettingsError("loss", f"expected a fraction from 0 to 1, such as 0.05, not {loss!r}")
+        require_bool("both", both)
+        sources, targets = self._hosts(source), self._hosts(target)
+        is_all = source is None and target is None
+
+        def covers(one: Host, other: Host) -> bool:
+            if is_all or (one in sources and other in targets):
+                return not (loss and one is other)  # loopback loses nothing
+            return both and other in sources and one in targets
+
+        way = f"between {_listed(sources)} and" if both else f"from {_listed(sources)} to"
+        text = "all links" if is_all else f"links {way} {_listed(targets)}"
+        self.note(text, latency=latency, bandwidth=bandwidth, loss=loss)
+        given = {"latency": bounds, "bandwidth": bandwidth, "loss": loss}
+        condition = Condition(covers, {name: value for name, value in given.items() if value is not None})
+        named = [*(() if source is None else sources), *(() if target is None else targets)]
+        return self._impose("link", named, condition, text)
+
+    # clocks
+
+    def drift(self, member: Located, rate: float) -> ActiveFault:
+        """Let all clocks and timers of a host advance ``rate`` seconds in each true second, such as 1.01."""
+        require_positive("rate", rate)
+        if rate == inf:
+            raise SettingsError("rate", "expected a finite number, such as 1.01")
+        (host,) = self._announce(f"set to {rate:g} the clock rate of", [member])
+        rates = self._rates.setdefault(host, {None: 1.0})
+        rates[key := object()] = rate
+        host.machine.set_rate(rate)
+
+        def undo() -> None:
+            del rates[key]
+            self.note(f"end: clock rate {rate:g} of {host.machine.name}")
+            host.machine.set_rate(next(reversed(rates.values())))
+
+        return self._track("drift", [host], undo)
+
+    def jump(self, member: Located, seconds: Duration) -> ActiveFault:
+        """Set the wall clock of a host ahead, or back with a negative number. Timers are not affected."""
+        seconds = require_seconds("seconds", seconds)
+        if abs(seconds) == inf:
+            raise SettingsError("seconds", "expected a finite number")
+
+        def move(by: float) -> None:
+            (host,) = self._announce(f"move by {by:+g} s the wall clock of", [member])
+            host.machine.wall_origin_ns += round(by * 1e9)
+
+        move(seconds)
+        return self._track("jump", [self._host(member)], partial(move, -seconds))
+
+    def _kill(self, host: Host, fault: ActiveFault, *, silent: bool) -> None:
+        def expire() -> None:
+            if not any(self._host(one).process.is_dead for one in fault.hosts):
+                fault._expire()
+
+        self._is_killing = True
+        with self._test.entered():  # tasks of the test that wait for the member must hear of its end
+            host.crash(silent=silent)
+        self._is_killing = False
+        self._forget_suspensions(host.process)
+        host.on_boot.append(expire)
+
+    def _revive(self, hosts: list[Host]) -> None:
+        """Start the programs of the hosts that no other fault keeps down."""
+        lasting = [one for one in self._faults if one.kind in ("crash", "stop") and one.ended == inf]
+        for host in hosts:
+            if host.process.is_dead and not any(self._address(host) in one.hosts for one in lasting):
+                self.note(f"restart {host.machine.name}")
+                host.boot()
+                if host in self._programs:
+                    self._programs[host]._spawn(supervised=True)
+
+    def _is_held(self, process: Process) -> bool:
+        return any(fault.ended == inf for fault in self._suspensions.get(process, ()))
+
+    def _forget_suspensions(self, process: Process) -> None:
+        for fault in self._suspensions.pop(process, ()):
+            if not any(fault in others for others in self._suspensions.values()):
+                fault._expire()
+
+    def _impose(self, kind: str, hosts: list[Host], condition: Condition, text: str) -> ActiveFault:
+        is_cut = "is_cut" in condition.attributes
+
+        def undo() -> None:
+            self.note(f"end: {text}")
+            self._wires.lift(condition)
+            self._wires.changed()
+
+        self._wires.impose(condition)
+        fault = self._track(kind, hosts, undo)
+        if is_cut:
+            self._cuts[fault] = condition
+            self._wires.changed()
+        return fault
+
+    def _track(self, kind: str, hosts: Iterable[Host], undo: Callable[[], object]) -> ActiveFault:
+        # a with block may be left while the run is cleared away
+        fault = super()._track(kind, hosts, lambda: self._scheduler.has_ended or undo())
+        self._faults.append(fault)
+        return fault
+
+    def _read_clock(self) -> float:
+        return self.now
+
+    def _end_partition(self) -> None:
+        self.note("end: partition")
+        super()._end_partition()
+
+    def _announce(self, fault: str, members: Iterable[Located]) -> list[Host]:
+        if not (hosts := [self._host(member) for member in members]):
+            raise SettingsError("members", "none given; name at least one member or address")
+        self.note(f"{fault} {_listed(hosts)}")
+        return hosts
+
+
+def _listed(hosts: Iterable[Host]) -> str:
+    return ",".join(host.machine.name for host in hosts)
+
+
+def _read_latency(latency: Duration | tuple[Duration, Duration]) -> tuple[float, float]:
+    given = latency if isinstance(latency, tuple | list) else (latency, latency)
+    bounds = [require_seconds("latency", bound) for bound in given]
+    if len(bounds) != 2 or not 0 <= bounds[0] <= bounds[1] < inf:
+        raise SettingsError("latency", f"expected seconds from 0, or (least, most), not {latency!r}")
+    return bounds[0], bounds[1]
+
+
+def require_positive(name: str, value: float) -> None:
+    """Raise :class:`SettingsError` unless an argument is a number above 0."""
+    require_number(name, value)
+    if not value > 0:
+        raise SettingsError(name, f"expected a number above 0, not {value!r}")
