@@ -58,6 +58,8 @@ async def test_senders_that_crash_after_an_emit_disturb_nobody(network, tmp_path
         cluster_id, senders = worker.view.cluster_id, [site.add_sender() for _ in range(3)]
         for _, emit in senders:
             await emit("first")
+        for name in map(str, range(20)):
+            assert worker.view.leader(name=name) == worker.view.ring().owner(name) == worker.me
         version = worker.view.version
         for address, emit in senders:
             await emit("last")
