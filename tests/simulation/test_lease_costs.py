@@ -9,7 +9,7 @@ from rapid.simulation import World
 from rapid.simulation.links import Link, Uniform
 from rapid.simulation.world import ANY
 
-MOST = 2.5
+MOST = 6
 """Messages about leases for each member and second."""
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from functools import reduce
 from math import inf
+from operator import or_
 
 from rapid.consensus.instance import Instance
 from rapid.consensus.quorum import tolerance
@@ -31,6 +33,10 @@ DOUBLINGS = 4
 """The maximum number of times that the delay before this member's next round doubles."""
 STAGGERED_COORDINATORS = 8
 """The number of coordinators with a slot of their own. The others start at random times after them."""
+HOLD_UP = 0.02
+"""The fraction of a lease for which an undecided fast round may hold up renewals, for each hop of a vote."""
+HOPS = 5
+"""The hops that votes take beyond ``full_mesh_limit`` voters."""
 
 
 class Agreement:
@@ -68,8 +74,16 @@ class Agreement:
         self._ranks: dict[Rank, None] = {}
         self._rounds = 0
         """The number of classic rounds that this member has coordinated."""
-        self.due: float = inf
+        self._lease = context.lease
+        self._are_few = configuration.voter_count <= context.settings.full_mesh_limit
+        """Whether the voters are one hop apart, and a round costs few messages."""
+        self._round_at = inf
+        self._voted_at = self._hurry_at = inf
+
+    @property
+    def due(self) -> float:
         """When to coordinate the next classic round; infinite for a non-voter."""
+        return min(self._round_at, self._hurry_at) if self.instance.promised == FAST else self._round_at
 
     @property
     def decided(self) -> Cut | None:
@@ -138,7 +152,7 @@ class Agreement:
             return False
         self._rounds += 1
         self._stats["classic_rounds"] += 1
-        self.due = now + self._next_round_delay(now)
+        self._round_at = now + self._next_round_delay(now)
         self.instance.coordinate(min(self.instance.highest_round + 1, ROUND_LIMIT - 1))
         self._broadcast_pending(now)
         return True
@@ -156,7 +170,7 @@ class Agreement:
         lost = instance.fast_round_lost(silent) or self._removed_voters > tolerance(instance.n)
         if lost and instance.highest_round == FAST.round:
             stagger = self._settings.coordinator_stagger + PAUSE_PER_LAG * self._lag.at(now)
-            self.due = min(self.due, now + self._coordinator_position() * stagger)
+            self._round_at = min(self._round_at, now + self._coordinator_position() * stagger)
 
     # -- helpers
 
@@ -188,6 +202,9 @@ class Agreement:
         for statement in pending:
             if statement.rank == FAST or self._keep_rank(statement.rank):
                 self._gossip.append(statement, None, now)
+        if pending and self._are_few and self._lease.is_needed(now):
+            self._gossip.flush(now, even_if_busy=True)
+        self._hurry_round(now)
         self.skip_lost_fast_round(now)
 
     def _coordinator_position(self) -> int:
@@ -212,31 +229,39 @@ class Agreement:
             later = STAGGERED_COORDINATORS + self._rng.random() * spread
         settings = self._settings
         timeout, stagger = settings.fast_round_timeout, settings.coordinator_stagger
-        if self._rounds == 0 and self._is_routine_write():
-            timeout = stagger = 2 * settings.gossip_interval
         if self._gossip.divert is not None:  # missing votes are flooded first
             timeout += DIVERSION_TIMEOUT * settings.fast_round_timeout + self._gossip.lag_delay(now)
         wait = later * stagger + int(later) * PAUSE_PER_LAG * self._lag.at(now)
         return growth * (timeout + wait)
 
-    def _is_routine_write(self) -> bool:
-        """Return whether this member proposes only writes, among voters that are one hop apart.
+    def _hurry_round(self, now: float) -> None:
+        """Start the first classic round soon while leases are used, since no voter grants one after its vote.
 
-        A write may meet a voter whose failure is not detected yet. No lease is granted until the decision, so
-        the usual wait for that vote would interrupt all exclusive work.
+        The fast round may be waiting for a voter whose failure nobody has noticed. So only those that have
+        voted take turns.
         """
-        cut, few = self.proposal, self.instance.n <= self._settings.full_mesh_limit
-        return few and cut is not None and 0 < len(cut.writes) == cut.size
+        instance, lease = self.instance, self._lease
+        if instance.voted[0] != FAST or instance.promised != FAST or not lease.is_needed(now):
+            return
+        assert instance.me is not None, "it has voted"
+        self._voted_at = min(self._voted_at, now)
+        voted = reduce(or_, instance.votes[FAST].values())
+        earlier = (voted & ((1 << instance.me) - 1)).bit_count()
+        turn = HOLD_UP * lease.duration
+        if not self._are_few:
+            turn = HOPS * turn + self._gossip.lag_delay(now)
+        # the tree passes votes to the root alone, so the other voters cannot tell who has voted
+        self._hurry_at = inf if self._gossip.divert is not None else self._voted_at + (1 + earlier) * turn
 
     def _schedule_round(self, now: float) -> None:
         """Schedule a classic round in case nothing is decided in time."""
         if self.instance.me is not None:
-            self.due = min(self.due, now + self._next_round_delay(now))
+            self._round_at = min(self._round_at, now + self._next_round_delay(now))
 
     def _postpone_round(self, now: float) -> None:
         """Delay this member's round to give another coordinator time to finish."""
-        if self.instance.me is not None and (self.due < inf or self.proposals):
-            self.due = now + self._next_round_delay(now)
+        if self.instance.me is not None and (self._round_at < inf or self.proposals):
+            self._round_at = now + self._next_round_delay(now)
 
     def _problem(self, cut: Cut) -> str | None:
         """Return the reason why this cut cannot be valid, or None."""

@@ -123,10 +123,10 @@ class Gossip:
                 soonest = max(soonest, self._last + self._pause_before(entry, now))
             self.due = min(self.due, soonest)
 
-    def flush(self, now: float) -> None:
+    def flush(self, now: float, *, even_if_busy: bool = False) -> None:
         """Send the entries so far without waiting for others, unless this member is busy."""
         if self.divert is None:
-            self.due = min(self.due, now + self.lag_delay(now))
+            self.due = min(self.due, now if even_if_busy else now + self.lag_delay(now))
 
     def flood(self, now: float) -> None:
         """Stop diverting entries, and send the neighbours all of them."""

@@ -15,11 +15,16 @@ from rapid.protocol.messages import Lease, LeaseGrant, LeaseQuery
 
 SPARE = 1
 """The number of voters asked beyond a majority."""
+FEW_VOTERS = 4
+"""Among so few, a spare would add much to an idle member's messages. The others are asked sooner instead."""
+SOONER = 0.3
 ASK_AGAIN_AFTER = 0.05
 """The fraction of a lease after which the remaining voters are asked, and unanswered queries are repeated."""
-FRESH = 0.35
+FRESH = 0.13
 """The fraction of a lease for which grants are reused for later requests. It exceeds half the renewal period,
 so a member that is out of phase gets one shorter lease and then renews with the rest."""
+LONGEST_ROUND = 0.35
+"""The fraction of a lease for which the keeper waits for a majority, before a request starts a new round."""
 WINDOW = 32
 """The most members that are queried for their releases at once. Each answer lets the next query go, so the
 answers arrive no faster than the keeper handles them."""
@@ -87,7 +92,8 @@ class LeaseKeeper:
         self._requests[sender] = number, now
         self._heard_at = now
         fresh = now - FRESH * self._duration
-        if self._asked_at < fresh:
+        is_complete = self._granted_at == self._asked_at
+        if self._asked_at < (fresh if is_complete else now - LONGEST_ROUND * self._duration):
             self._waiting[sender] = None
             return self._ask(now)
         # a joiner may have been queried before it had any view, and only members keep an early query
@@ -140,8 +146,11 @@ class LeaseKeeper:
         released."""
         self._number += 1
         self._asked_at, self._grants = now, 0
-        self._repeats, self.due = 0, now + ASK_AGAIN_AFTER * self._duration
-        first = classic_quorum(len(self._voters)) + SPARE
+        spare, wait = (0, SOONER) if len(self._voters) <= FEW_VOTERS else (SPARE, 1.0)
+        self._repeats, self.due = 0, now + wait * ASK_AGAIN_AFTER * self._duration
+        # those that missed the last round may have failed
+        self._voters = tuple(sorted(self._voters, key=self._silent.__contains__))
+        first = classic_quorum(len(self._voters)) + spare
         # a keeper without a vote only stands in, and many may do so at once while the voters are silent
         releasers = self._unreleased if self._configuration.votes(self._me) else ()
         voters = dict.fromkeys(self._voters[:first])

@@ -51,7 +51,8 @@ class Leasing:
             if now < (resumes := self._context.embargo.until + RETRY_AFTER * own.duration):
                 own.due = resumes
             elif self._may_lease(now):
-                self._send(*own.ask(now), now)
+                keepers, request = own.ask(now)
+                self._send_all([(one, request) for one in keepers], now)
             else:
                 own.postpone(now)
         if keeper is not None and now >= keeper.due:
@@ -81,6 +82,7 @@ class Leasing:
                     )
                 self._send_all(self._keeper.request(message.sender, number, now), now)
             case LeaseQuery(number=number):
+                context.lease.queried(now)
                 if not context.lease.released:
                     self._await_release[message.sender] = number
                 is_free = now >= context.embargo.until and context.absence.may_grant(now)

@@ -8,6 +8,7 @@ from itertools import chain, zip_longest
 from math import inf
 from random import Random
 
+from rapid.consensus.quorum import classic_quorum
 from rapid.detection.backoff import backoff
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
@@ -16,25 +17,37 @@ from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.durations import Durations
 from rapid.protocol.messages import Lease, LeaseRequest
 
-RENEW_AFTER = 0.72
-"""The fraction of a lease after which it is renewed."""
-SPREAD = 0.04
-"""The fraction of a lease over which members spread their requests. The first request makes the keeper query
-the voters, whose answers carry their own requests."""
+RENEW_AFTER = 0.34
+"""The fraction of a lease after which it is renewed. Clock drift takes 0.1 of it at once, and work is
+cancelled at 0.9. So renewals are a quarter of a lease apart, and more than half a lease is always left."""
+SPREAD = 0.01
+"""The fraction of a lease over which members spread their requests. The keeper is first, and queries the
+voters, whose answers carry their own requests."""
 EARLIER = 0.1
 """The largest fraction of a lease by which slow answers bring the renewal forward."""
 FORGET = 0.9
 """The factor by which the remembered slowest answer decays with each new one."""
-RETRY_AFTER = 0.1
+REST_PER_DELAY = 10
+"""The least time between two renewals, as a multiple of the time that requests keep waiting in a queue.
+Otherwise a slow keeper would never empty it."""
+SHORTEST_REST, LONGEST_REST = 0.12, 0.6
+"""The bounds of that time, as fractions of a lease. A keeper of 0.3.0 repeats its answer until the lower
+one has passed."""
+RETRY_AFTER = 0.035
 """The fraction of a lease after which another keeper is asked, or twice the slowest recent answer. It backs
 off up to a whole lease, because each further keeper adds load to voters that are already slow."""
+RETRY_SPREAD = 0.1
+"""The further fraction that ``MANY`` members or more wait, and fewer in proportion."""
+LAST_CALL = 0.3
+"""With this fraction of a lease left, a member asks so many keepers at once that one must be alive."""
+MOST_KEEPERS = 16
+"""The most voters that are asked then. They include a living one among up to 32, and beyond that in all but
+one of 65,000 failures of a minority."""
 FIRST_SPREAD = 0.25
 """The fraction of a lease over which ``MANY`` members or more spread their first requests in an epoch. Most
 are queried by the keeper before, and send their request with the answer."""
 FEW, MANY = 8, 100
 """Up to ``FEW`` members ask at once. Beyond that, the spread grows with their number."""
-SAME_KEEPER = 4
-"""Renewals after which a member returns to the keeper that all others use."""
 NUMBER_BITS = 48
 REQUESTS = 8
 """The number of recent requests whose answers are still accepted."""
@@ -62,17 +75,24 @@ class OwnLease:
         """When the leases of all former members have ended, as far as this process knows."""
         self._released: tuple[ClusterId, int] | None = None
         self._configuration: Configuration | None = None
+        self._size = 0
         self._keepers: Sequence[Endpoint] = ()
-        self._keeper = 0
+        self._made_last_call = False
         self.joined: Sequence[Endpoint] = ()
         """The members that the current version has admitted."""
         self._stand_in: Endpoint | None = None
-        """The keeper of the last lease, if it does not vote."""
-        self._renewals = 0
+        """The keeper of the last lease, until the first voter answers again."""
+        self._queried_at = -inf
         self._unanswered = 0
         """The number of consecutive requests without a timely answer."""
         self._slowest = 0.0
         """The slowest recent answer in seconds, decaying by ``FORGET``."""
+        self._took = 0.0
+        """The seconds that the last answer took."""
+        self._fastest = inf
+        """The fastest recent answer in seconds, which has waited in no queue."""
+        self._is_congested = False
+        """Whether requests wait in the keeper's queue. More keepers would only add their queries to it."""
         self._numbers: int | None = None
         """The number of the last request. The first one is random, since an answer to an earlier process at
         this address may still come."""
@@ -84,11 +104,11 @@ class OwnLease:
 
         That includes a new cluster, which may follow one that has just ended.
         """
-        self._configuration = configuration
+        self._configuration, self._size = configuration, configuration.size
         self.joined = () if cut is None else [member.endpoint for member in cut.joined]
-        self._keepers, self._keeper = (), 0
+        self._keepers = ()
         self._sent.clear()
-        self._unanswered = 0
+        self._unanswered, self._made_last_call = 0, False
         self._durations.follow(configuration, now)
         self.duration = self._durations.held
         wait = 0.0
@@ -128,36 +148,51 @@ class OwnLease:
 
     # -- requests
 
-    def ask(self, now: float) -> tuple[Endpoint, LeaseRequest]:
-        """Return the keeper to ask and the next request."""
-        mine = self._configuration
-        assert mine is not None, "only a member asks for a lease"
-        request = LeaseRequest(self._me, mine.cluster_id, mine.version, self.number(now), self.duration)
-        if not self._keeper:  # most epochs need no other, and so no sorted list
-            return mine.first_voter, request
-        if not self._keepers:
-            self._keepers = self._order_keepers(mine)
-        return self._keepers[self._keeper % len(self._keepers)], request
+    def ask(self, now: float) -> tuple[Sequence[Endpoint], LeaseRequest]:
+        """Return the keepers to ask and the next request.
 
-    def _order_keepers(self, mine: Configuration) -> list[Endpoint]:
+        All members begin with the first voter, so that the voters are asked once for all. Each further
+        attempt asks the next keeper.
+        """
+        mine, attempt = self._configuration, self._unanswered
+        assert mine is not None, "only a member asks for a lease"
+        if attempt:
+            keepers = self._order_keepers(mine)
+            asked = [keepers[attempt % len(keepers)]]
+        else:  # most epochs need no other, and so no sorted list
+            asked = [mine.first_voter]
+        if self._stand_in is not None and self._stand_in in mine and not attempt:
+            asked.append(self._stand_in)
+        if self._last_call <= now < self.until:
+            self._made_last_call = True
+            needed = min(mine.voter_count - classic_quorum(mine.voter_count) + 1, MOST_KEEPERS)
+            asked += [one for one in self._order_keepers(mine) if mine.votes(one)][attempt:needed]
+        request = LeaseRequest(self._me, mine.cluster_id, mine.version, self.number(now), self.duration)
+        return list(dict.fromkeys(asked)), request
+
+    @property
+    def _last_call(self) -> float:
+        """When to ask many keepers at once; infinite if that has happened for this lease."""
+        return inf if self._made_last_call or self._is_congested else self.until - LAST_CALL * self.duration
+
+    def _order_keepers(self, mine: Configuration) -> Sequence[Endpoint]:
         """Return the keepers in the order in which they are tried.
 
         The voters have the same order everywhere, which few joiners change. Neighbours without a vote come in
-        between, for a member that is cut off from the voters alone. The last one that helped comes second.
+        between, for a member that is cut off from the voters alone.
         """
+        if self._keepers:
+            return self._keepers
         voting = sorted((member for member in mine.members if member.votes), key=lambda voter: voter.node_id)
         first, *voters = (voter.endpoint for voter in (*voting, *mine.seats))
-        if mine.all_vote or mine.level < LEVEL_0_2:
-            return [first, *voters]
-        neighbours = [one for one in dict.fromkeys(mine.subjects(self._me)) if not mine.votes(one)]
-        helped = [self._stand_in] if self._stand_in is not None and self._stand_in in mine else []
-        in_turn = filter(None, chain.from_iterable(zip_longest(voters, neighbours)))
-        return list(dict.fromkeys((first, *helped, *in_turn)))
+        neighbours = []
+        if not mine.all_vote and mine.level >= LEVEL_0_2:
+            neighbours = [one for one in dict.fromkeys(mine.subjects(self._me)) if not mine.votes(one)]
+        self._keepers = [first, *filter(None, chain.from_iterable(zip_longest(voters, neighbours)))]
+        return self._keepers
 
     def number(self, now: float) -> int:
-        """Register a new request and return its number. An unanswered request advances to the next keeper."""
-        if self._unanswered:
-            self._keeper += 1
+        """Register a new request and return its number."""
         self._unanswered += 1
         number = self._numbers = 1 + (
             self._rng.getrandbits(NUMBER_BITS) if self._numbers is None else self._numbers
@@ -165,11 +200,23 @@ class OwnLease:
         self._sent[number] = now
         while len(self._sent) > REQUESTS:
             del self._sent[next(iter(self._sent))]
-        first = min(max(RETRY_AFTER * self.duration, 2 * self._slowest), self.duration)
+        # the keeper answers all members at about the same time
+        least = (RETRY_AFTER + RETRY_SPREAD * min(1.0, self._size / MANY)) * self.duration
+        first = min(max(least, 2 * self._slowest), self.duration)
         if now < self.until:  # one slow answer must not put the next attempt off until the lease has ended
-            first = min(first, max(RETRY_AFTER * self.duration, (self.until - now) / 3))
+            first = min(first, max(least, (self.until - now) / 3))
         self.due = now + backoff(first, self._unanswered - 1, self.duration)
+        if now < self._last_call:
+            self.due = min(self.due, self._last_call)
         return number
+
+    def queried(self, now: float) -> None:
+        """Record that a keeper has asked this member for a grant."""
+        self._queried_at = now
+
+    def is_needed(self, now: float) -> bool:
+        """Return whether this member or another one is known to depend on leases."""
+        return self.used or now < self._queried_at + self.duration
 
     @property
     def is_waiting(self) -> bool:
@@ -187,24 +234,31 @@ class OwnLease:
 
     def answered(self, lease: Lease, now: float) -> bool:
         """Handle a keeper's answer. Return whether it answers a request of this epoch."""
-        sent = self._sent.get(lease.number)
-        if sent is None:
+        sent, mine = self._sent.get(lease.number), self._configuration
+        if sent is None or mine is None:
             return False
         until = sent - lease.age + at_most(self.duration)
+        if lease.sender == mine.first_voter:
+            self._stand_in = None
         # a longer lease from before a shorter duration must not stop the renewals
-        if until > self.until or self.until > now + self.duration:
+        is_news = until > self.until or self.until > now + self.duration
+        if is_news or (self._unanswered and lease.number == self._numbers):
+            if self._unanswered and lease.sender != mine.first_voter:
+                self._stand_in = lease.sender
             self.until = max(self.until, until)
-            self._unanswered = 0
-            self._slowest = max(now - sent, FORGET * self._slowest)
-            self._renewals += 1
-            mine = self._configuration
-            self._stand_in = None if mine is None or mine.votes(lease.sender) else lease.sender
-            if self._renewals % SAME_KEEPER == 0:
-                # all members use the same keeper, if they can, so that the voters are asked once for all
-                self._keeper = 0
-                if self._stand_in is not None:
-                    self._keepers = ()  # order them anew, so that the stand-in comes second
-            renew = RENEW_AFTER + SPREAD * self._rng.random()
-            earlier = min(self._slowest, EARLIER * self.duration)
-            self.due = max(now, until - (1 - renew) * self.duration - earlier)
+            self._unanswered, self._made_last_call = 0, False
+            self._schedule_renewal(mine, sent, until, now)
         return True
+
+    def _schedule_renewal(self, mine: Configuration, sent: float, until: float, now: float) -> None:
+        """Renew earlier after a slow answer, but less often while all answers are slow."""
+        took, duration = now - sent, self.duration
+        self._fastest = min(took, self._fastest / FORGET**0.1)
+        rest = min(REST_PER_DELAY * (min(took, self._took) - self._fastest), LONGEST_REST * duration)
+        self._took, self._slowest = took, max(took, FORGET * self._slowest)
+        is_keeper = self._me == (self._stand_in or mine.first_voter)
+        renew = RENEW_AFTER + (0 if is_keeper else SPREAD * self._rng.uniform(0.3, 0.9))
+        early = until - (1 - renew) * duration - min(self._slowest, EARLIER * duration)
+        rested = min(sent + max(rest, SHORTEST_REST * duration), until - LAST_CALL * duration)
+        self._is_congested = rest > 2 * SHORTEST_REST * duration
+        self.due = max(now, early, rested)

@@ -206,6 +206,8 @@ def test_the_limits_hold_for_writes_that_fit_only_one_by_one():
 def test_a_write_does_not_wait_out_the_fast_round_of_a_silent_voter(silent):
     """Voters grant no leases between their vote and the decision, so a long wait would stop all work."""
     world, members = cluster(3)
+    world.call(world.processes_of(members[silent - 1])[-1], lambda node, now: node.use_lease(True, now))
+    world.run(1.0)
     world.crash(members[silent], silent=True)
     value = write(world, members[silent - 1], "a", b"1")
     world.run(0.5)

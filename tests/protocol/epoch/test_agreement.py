@@ -432,9 +432,8 @@ def test_a_busy_voter_leaves_those_before_it_more_time() -> None:
     assert earliest <= voter.agreement.due <= earliest + STAGGER
     voter.hears(0.0, prepares=(Prepare(SECOND),))
     assert earliest <= voter.agreement.due <= earliest + STAGGER
-    voter.agreement.due = 0.0
-    voter.agreement.wake(0.0)
-    assert voter.agreement.due >= 2 * earliest
+    voter.agreement.wake(now := voter.agreement.due)
+    assert voter.agreement.due >= now + 2 * (TIMEOUT + 2 * STAGGER)
 
 
 # -- when the fast round cannot decide

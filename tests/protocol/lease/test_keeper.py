@@ -12,7 +12,7 @@ from rapid.consensus.quorum import classic_quorum
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.drift import at_least_there
-from rapid.protocol.lease.keeper import ASK_AGAIN_AFTER, FRESH, SPARE, LeaseKeeper, Sends
+from rapid.protocol.lease.keeper import ASK_AGAIN_AFTER, FRESH, LONGEST_ROUND, SPARE, LeaseKeeper, Sends
 from rapid.protocol.messages import Lease, LeaseGrant, LeaseQuery
 from tests.protocol.fakes import CLUSTER, named
 
@@ -79,9 +79,20 @@ def test_later_a_majority_and_a_spare_voter_are_asked_from_this_member_on() -> N
     assert asked(sends) == voters[:first]
     assert kept.keeper.wake(1.0 + PAUSE) == [(voter, sends[0][1]) for voter in voters[first:]]
     assert kept.keeper.due == inf
-    assert asked(kept.keeper.request(kept.one, 3, 2.0)) == voters[:first]
+    assert asked(kept.keeper.request(kept.one, 3, 1.0 + LONGEST_ROUND * T)) == [], "the round goes on"
+    assert len(asked(kept.keeper.request(kept.one, 3, 2.0))) == first
     kept.grant(*voters[:5], number=103, now=2.0)
     assert kept.keeper.wake(2.0 + PAUSE) == [], "nobody waits for the others"
+
+
+@pytest.mark.parametrize(("voters", "first"), [(3, 2), (4, 3), (5, 4)])
+def test_a_voter_that_has_missed_a_round_is_asked_last(voters: int, first: int) -> None:
+    kept = Kept(voters)
+    kept.settled()
+    *_, silent = chosen = asked(kept.keeper.request(kept.one, 2, 1.0))
+    assert len(chosen) == first
+    kept.grant(*(one for one in kept.view.voters if one != silent), number=102, now=1.0)
+    assert silent not in asked(kept.keeper.request(kept.one, 3, 2.0))
 
 
 def test_a_lease_needs_a_majority_that_answers_this_question() -> None:
@@ -113,7 +124,7 @@ def test_the_grants_also_answer_requests_that_come_soon_after() -> None:
     kept = Kept()
     kept.settled()
     late = FRESH * T
-    assert leases(kept.keeper.request(kept.other, 5, 0.3))[kept.other].age == 0.3
+    assert leases(kept.keeper.request(kept.other, 5, 0.2))[kept.other].age == 0.2
     assert leases(kept.keeper.request(kept.other, 6, late))[kept.other].age == late
     assert asked(kept.keeper.request(kept.other, 7, late + 0.01)), "they are too old"
     assert not leases(kept.keeper.request(kept.one, 8, late + 0.02)), "it waits for the new ones"

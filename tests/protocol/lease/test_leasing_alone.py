@@ -125,7 +125,7 @@ def test_the_only_member_is_its_own_keeper_and_voter() -> None:
     assert holder.wake() == renewed(settled=False, installed=True)
     holder.context.lease.release(HERE, 7)
     holder.leasing.released(0.0)
-    outputs = [output for _ in range(5) for output in holder.wake()]
+    outputs = [output for _ in range(12) for output in holder.wake()]
     events = [output.event for output in outputs if isinstance(output, Notify)]
     assert len(events) == len(outputs)
     assert any(isinstance(event, LeaseRenewed) and event.settled for event in events)
@@ -135,6 +135,8 @@ def test_a_keeper_asks_silent_voters_again_when_that_is_due() -> None:
     holder = Holder(keeps=True)
     queries = holder.wake()
     assert len(queries) == 2
+    holder.context.lease.postpone(0.0)  # it asks no other keeper meanwhile
+    assert holder.wake() == [], "there is no further voter"
     holder.leasing.wake(holder.leasing.due - 0.01)
     assert holder.context.outbox.drain() == []
     assert sorted(map(repr, holder.wake())) == sorted(map(repr, queries))

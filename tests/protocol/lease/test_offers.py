@@ -98,10 +98,10 @@ def test_a_shortened_lease_is_renewed_in_time_while_the_long_one_runs_out():
     lease.use(True, now)
     for view in (configuration(worker), configuration(worker, joiner)):
         lease.begin(view, None, now)
-        for _ in range(1 if view.size == 1 else 40):
+        for _ in range(1 if view.size == 1 else 60):
             now = lease.due
             assert now == 0.0 or lease.until - now > 0.3
-            keeper, request = lease.ask(now)
+            [keeper], request = lease.ask(now)
             lease.answered(Lease(keeper, view.cluster_id, 1, request.number, 0.0, False, False), now)
     assert now > 24.0
 

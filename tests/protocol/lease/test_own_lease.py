@@ -16,11 +16,15 @@ from rapid.protocol.lease.own_lease import (
     EARLIER,
     FEW,
     FIRST_SPREAD,
+    LAST_CALL,
+    LONGEST_REST,
     MANY,
+    MOST_KEEPERS,
     RENEW_AFTER,
     REQUESTS,
     RETRY_AFTER,
-    SAME_KEEPER,
+    RETRY_SPREAD,
+    SHORTEST_REST,
     SPREAD,
     OwnLease,
 )
@@ -40,8 +44,8 @@ def using(now: float = 10.0) -> OwnLease:
     return own
 
 
-def answer(own: OwnLease, request: LeaseRequest, now: float, age: float = 0.0) -> bool:
-    lease = Lease(KEEPERS[0], CLUSTER, 7, request.number, age, settled=False, installed=False)
+def answer(own: OwnLease, request: LeaseRequest, now: float, age: float = 0.0, by: int = 0) -> bool:
+    lease = Lease(KEEPERS[by], CLUSTER, 7, request.number, age, settled=False, installed=False)
     return own.answered(lease, now)
 
 
@@ -95,9 +99,10 @@ def test_it_is_renewed_in_the_same_part_of_the_lease_by_all() -> None:
 def test_other_keepers_are_asked_one_after_another_with_longer_and_longer_pauses() -> None:
     own, now = using(), 10.0
     for attempt in range(7):
-        keeper, _ = own.ask(now)
-        assert keeper == KEEPERS[attempt % 5]
-        assert own.due == pytest.approx(now + min(T, RETRY_AFTER * T * 2**attempt))
+        assert own.ask(now)[0] == [KEEPERS[attempt % 5]]
+        assert own.due == pytest.approx(
+            now + min(T, (RETRY_AFTER + RETRY_SPREAD * 5 / MANY) * T * 2**attempt)
+        )
         now = own.due
 
 
@@ -105,19 +110,62 @@ def test_a_member_goes_on_asking_for_its_lease_however_long_nobody_answers() -> 
     own, now = using(), 10.0
     for _ in range(5000):
         own.ask(now)
-        assert 0.0 < own.due - now <= T
+        assert 0.0 < own.due - now <= T + 1e-9
         now = own.due
 
 
-def test_after_some_renewals_a_member_returns_to_the_keeper_of_all_others() -> None:
+def test_a_keeper_that_has_helped_is_asked_too_until_the_first_one_answers() -> None:
     own = using()
     own.ask(10.0)
-    keepers: list[Endpoint] = []
-    for number in range(1, 2 * SAME_KEEPER):
-        keeper, request = own.ask(10.0 + number)
-        keepers.append(keeper)
-        answer(own, request, 10.0 + number)
-    assert keepers == [KEEPERS[1]] * SAME_KEEPER + [KEEPERS[0]] * (SAME_KEEPER - 1)
+    answer(own, own.ask(10.1)[1], 10.1, by=1)
+    own.begin(VIEW, Cut.of(), 10.2)
+    for now, answers in ((10.5, [1]), (11.0, [1, 0]), (11.5, [0, 1])):
+        keepers, request = own.ask(now)
+        assert keepers == (KEEPERS[:1] if now == 11.5 else KEEPERS[:2])
+        for by in answers:
+            answer(own, request, now, by=by)
+    assert own.ask(12.0)[0] == KEEPERS[:1]
+
+
+@pytest.mark.parametrize(("size", "needed"), [(3, 2), (4, 2), (5, 3), (21, 11), (100, MOST_KEEPERS)])
+def test_before_a_lease_ends_more_keepers_than_any_minority_are_asked_once(size, needed) -> None:
+    own = using()
+    own.begin(Configuration.of(CLUSTER, 7, map(named, range(size)), 3), Cut.of(), 10.0)
+    answer(own, own.ask(10.0)[1], 10.0)
+    assert len(own.ask(own.until - LAST_CALL * T - 0.01)[0]) == 1
+    assert own.due == own.until - LAST_CALL * T
+    assert own.ask(own.due)[0] == [named(number).endpoint for number in range(1, needed)]
+    assert len(own.ask(own.due)[0]) == 1
+
+
+def test_a_keeper_that_repeats_its_grants_is_asked_again_after_a_rest() -> None:
+    """A keeper of 0.3.0 reuses grants for longer than the time between two renewals."""
+    own = using()
+    answer(own, own.ask(10.0)[1], 10.0)
+    now = own.due
+    answer(own, own.ask(now)[1], now, age=now - 10.0 + 0.001)
+    assert not own.is_waiting
+    assert own.due == pytest.approx(now + SHORTEST_REST * T)
+    assert own.due > 10.0 + 0.35 * T
+
+
+def pauses_after(answers):
+    own, now, pauses = using(), 10.0, []
+    for takes in answers:
+        answer(own, own.ask(now)[1], now + takes)
+        pauses.append(own.due - now)
+        now = own.due
+    return pauses
+
+
+def test_renewals_slow_down_while_requests_wait_in_a_queue() -> None:
+    pauses = pauses_after([0.0, 0.09, 0.09, 0.3, 0.3, 0.0])
+    assert pauses[2:5] == pytest.approx([0.9, 0.9, LONGEST_REST * T])
+    assert max(pauses[1], pauses[5]) < 0.25 * T
+
+
+def test_a_long_way_is_no_queue() -> None:
+    assert max(pauses_after([0.1] * 10)) < 0.25 * T
 
 
 def test_only_answers_to_the_last_requests_count() -> None:
@@ -168,7 +216,7 @@ def test_a_member_whose_answers_take_long_renews_its_lease_earlier() -> None:
         answer(own, request, 10.0 + takes)
         return own.due
 
-    quick, slow, slower = renewal(0.0), renewal(0.05 * T), renewal(0.3 * T)
+    quick, slow, slower = renewal(0.0), renewal(0.05 * T), renewal(0.11 * T)
     assert quick == pytest.approx(slow + 0.05 * T)
     assert quick == pytest.approx(slower + EARLIER * T)
 
@@ -227,16 +275,12 @@ def without_a_vote() -> tuple[OwnLease, list[Endpoint]]:
 def test_a_member_without_a_vote_asks_voters_and_neighbours_in_turn() -> None:
     own, neighbours = without_a_vote()
     expected = [KEEPERS[0], KEEPERS[1], neighbours[0], named(20).endpoint, *neighbours[1:], KEEPERS[0]]
-    assert [own.ask(10.0)[0] for _ in expected] == expected
+    assert [own.ask(10.0)[0][0] for _ in expected] == expected
 
 
-def test_a_neighbour_that_has_helped_is_asked_right_after_the_first_voter() -> None:
+def test_a_neighbour_that_has_helped_is_asked_with_the_first_voter() -> None:
     own, neighbours = without_a_vote()
-    keeper, request = [own.ask(10.0) for _ in range(5)][-1]
+    [keeper], request = [own.ask(10.0) for _ in range(5)][-1]
     assert keeper == neighbours[1]
-    for renewal in range(1, SAME_KEEPER + 1):
-        now = 10.0 + renewal
-        own.answered(Lease(keeper, CLUSTER, 7, request.number, 0.0, settled=False, installed=False), now)
-        asked, request = own.ask(now)
-        assert asked == (keeper if renewal < SAME_KEEPER else KEEPERS[0])
-    assert own.ask(now)[0] == keeper
+    own.answered(Lease(keeper, CLUSTER, 7, request.number, 0.0, settled=False, installed=False), 10.0)
+    assert own.ask(own.due)[0] == [KEEPERS[0], keeper]

@@ -1,0 +1,93 @@
+"""A healthy owner with a reachable quorum keeps its lease, whatever a minority does."""
+
+import pytest
+
+from rapid.protocol.epoch.agreement import Agreement
+from rapid.protocol.lease import own_lease
+from rapid.settings import Settings
+from tests.protocol.lease.worlds import Owners, run_world
+
+
+@pytest.mark.parametrize("settings", [Settings.local(), Settings(), Settings.wan()], ids=["1", "2", "10"])
+def test_a_pause_of_half_a_lease_interrupts_nobody_whenever_it_begins(settings):
+    owners = Owners(3, 3, settings=settings)
+    for trial in range(18):
+        owners.world.pause(owners.members[trial % 3], settings.lease / 2)
+        owners.world.run(settings.lease * (1 + owners.world.rng.random() / 4))
+    assert not owners.interrupted()
+
+
+def are_interrupted_when_the_first_keepers_fail(size, voters):
+    owners = Owners(size, voters)
+    owners.world.crash(failed := owners.keepers[: (voters - 1) // 2], silent=True)
+    owners.world.run(8.0)
+    return owners.interrupted(besides=failed)
+
+
+@pytest.mark.parametrize(("size", "voters"), [(5, 5), (9, 5), (13, 13)])
+def test_the_first_keepers_may_all_fail_at_once(size, voters):
+    assert not are_interrupted_when_the_first_keepers_fail(size, voters)
+
+
+def test_the_check_finds_keepers_that_are_asked_one_at_a_time(monkeypatch):
+    monkeypatch.setattr(own_lease, "MOST_KEEPERS", 0)
+    assert are_interrupted_when_the_first_keepers_fail(13, 13)
+
+
+def least_spare_in_a_change(change, size, voters, silent):
+    owners = Owners(size, voters)
+    world, version = owners.world, owners.world.newest.version
+    world.crash(failed := owners.keepers[:silent], silent=True)
+    other = owners.keepers[-1]
+    if change == "update":
+        world.update(other, metadata={"draining": "yes"})
+    elif change == "kill":
+        world.crash(other)
+    else:
+        world.call(world.processes_of(other)[-1], lambda node, now: node.use_lease(False, now))
+        world.leave(other)
+    world.run(3.0 if change == "update" else 9.0)
+    assert world.newest.version > version
+    return min(owners.spare(one) for one in owners.members if one not in (*failed, other))
+
+
+@pytest.mark.parametrize(
+    ("change", "size", "voters", "silent"),
+    [
+        ("update", 3, 3, 1),
+        ("update", 8, 3, 1),
+        ("update", 9, 9, 4),
+        ("update", 24, 24, 1),
+        ("update", 24, 24, 7),
+        ("kill", 5, 5, 1),
+        ("leave", 4, 4, 1),
+    ],
+)
+def test_a_view_change_beside_silent_voters_interrupts_nobody(change, size, voters, silent):
+    assert least_spare_in_a_change(change, size, voters, silent) > 0
+
+
+def test_the_check_finds_a_fast_round_that_is_waited_out(monkeypatch):
+    monkeypatch.setattr(Agreement, "_hurry_round", lambda *arguments: None)
+    assert least_spare_in_a_change("update", 3, 3, 1) < 0.2
+
+
+@pytest.mark.parametrize("size", [4, 6])
+def test_a_leave_just_after_a_silent_failure_is_agreed_before_that_is_detected(size):
+    owners = Owners(size, size)
+    world, (*_, dead, leaver) = owners.world, owners.members
+    world.crash(dead, silent=True)
+    world.call(world.processes_of(leaver)[-1], lambda node, now: node.use_lease(False, now))
+    world.leave(leaver)
+    assert world.run_until(lambda: leaver not in world.newest, 1.5)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_random_worlds(seed):
+    assert not run_world(seed)
+
+
+@pytest.mark.verify
+@pytest.mark.timeout(1200)
+def test_many_random_worlds():
+    assert [seed for seed in range(2000) if run_world(seed)] == []
