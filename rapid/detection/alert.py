@@ -27,7 +27,7 @@ class Status(IntEnum):
 
 
 class AlertReason(IntEnum):
-    """The reason for a DOWN report or a rejected joiner. It is informational; no rule depends on it."""
+    """The reason for a DOWN report or a rejected joiner. Only the timing of a removal depends on it."""
 
     UNSTATED = 0
     """Not given, as for joins and leaves, or a reason that only another version knows."""

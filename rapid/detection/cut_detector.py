@@ -8,6 +8,7 @@ from rapid.detection.alert import Alert
 from rapid.detection.alert_rules import WITNESSES, allowed_rings, find_problem, observers_by_ring
 from rapid.detection.proposal import build_cut
 from rapid.detection.subject_reports import (
+    LEAVING,
     UNREACHABLE,
     UP,
     UPDATED,
@@ -29,6 +30,8 @@ from rapid.overlay.steps import Computation
 
 JOINERS_LIMIT = 32 * 1024 * 1024
 """The memory budget for joiners' reports, in bytes: 16,000 joiners, or 10,000 with 1 kB of metadata each."""
+FEW_MEMBERS = 7
+"""The largest cluster in which a leave does not wait for silent observers; see :meth:`CutDetector.hurry`."""
 
 
 class CutDetector:
@@ -78,6 +81,8 @@ class CutDetector:
         self._inherited: dict[Process, SubjectReports] = {}
         """The members' reports in earlier epochs with the same members, for the verdicts on them."""
         self._updates: dict[Process, None] = {}
+        self._requested: dict[Process, None] = {}
+        """The changes that :meth:`hurry` lets pass: updates, and leaves from a small cluster."""
         self.is_hurried: bool = False
         """Whether updates and writes no longer wait for anything; see :meth:`hurry`."""
         self._reported: dict[Endpoint, int] = {}
@@ -152,14 +157,19 @@ class CutDetector:
         reports.record(alert, new)
         if reports.removes:
             self._reported[process[0]] = (reports.down & ~reports.leaving).bit_count()
+        if status is UPDATED or (status is LEAVING and self._configuration.size <= FEW_MEMBERS):
+            self._requested[process] = None
         if status is UNREACHABLE:
-            self._unreached[process] = None
-            if self._is_voter_alone:
-                for known, others in self._subjects.items():
-                    self._classify(known, others)
+            self._add_unreached(process)
         self._changed = True
         self._classify(process, reports)
         return Alert(alert.observer, reports.subject, status, new, alert.reason, alert.revision)
+
+    def _add_unreached(self, process: Process) -> None:
+        self._unreached[process] = None
+        if self._is_voter_alone:
+            for known, others in self._subjects.items():
+                self._classify(known, others)
 
     def add_write(self, write: Value) -> None:
         """Record an applicable write. It needs no observers, so it is stable at once."""
@@ -226,21 +236,30 @@ class CutDetector:
     def hurry(self) -> None:
         """Let updates and writes pass the unstable subjects, and take each update on a single report.
 
-        A member asks for its update itself, so further reports only serve to align the proposals.
+        A member asks for its update itself, so further reports only serve to align the proposals. The same
+        holds for a leave. Among few members, one that timed out beside a failed observer could take the
+        quorum with it.
         """
         self.is_hurried = self._changed = True
-        for process in self._updates:
+        for process in self._requested:
             self._classify(process, self._subjects[process])
 
     @property
     def has_routine_changes(self) -> bool:
-        """Whether there are updates or writes, which change no member."""
-        return bool(self._updates or self.writes)
+        """Whether there are changes that :meth:`hurry` would let pass."""
+        return bool(self._requested or self.writes)
 
     @property
     def concerns_members(self) -> bool:
         """Whether any report is about a join or a removal."""
         return len(self._subjects) > len(self._updates)
+
+    @property
+    def refusing(self) -> list[SubjectReports]:
+        """The unstable members whose hosts have refused observers on ``l`` rings."""
+        return [
+            one for one in self.unstable if one.refused.bit_count() >= self._l and self.is_actionable(one)
+        ]
 
     def has_multiple_reporters(self, reports: SubjectReports) -> bool:
         """Return whether more than one observer reports the subject, or all of its observers do.
@@ -340,7 +359,7 @@ class CutDetector:
                     self._infer()
                 ready = self._stable
                 if is_blocked := self._is_blocked():
-                    ready = self._updates
+                    ready = self._requested
                 if (is_blocked and not self.is_hurried) or not (ready or self.writes):
                     self._proposal = None
                     break
@@ -415,7 +434,7 @@ class CutDetector:
             reports.inferred = 0
         count, sure = reports.covered.bit_count(), self.has_multiple_reporters(reports)
         has_failed = reports.expired and reports.removes and count >= self._l
-        if (count >= self._h and sure) or has_failed or (self.is_hurried and reports.change is UPDATED):
+        if (count >= self._h and sure) or has_failed or (self.is_hurried and process in self._requested):
             self._unstable.pop(process, None)
             self._stable[process] = None
             if reports.removes:

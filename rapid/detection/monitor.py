@@ -187,6 +187,17 @@ class Monitor:
         self._links.watch((), self.edges)
         self._rebuild_heap()
 
+    def resumed(self, endpoint: Endpoint, now: float) -> bool:
+        """Judge a subject anew, because a new process has its state file. Return whether it is a subject."""
+        old = self.edges.get(endpoint)
+        if old is None or old.replaced or not may_resume(old.subject):
+            return False
+        edge = self.edges[endpoint] = Edge(old.subject, old.rings, self._make_failure_detector(), now)
+        edge.misses_allowed = 1  # it has just been heard from, and only the connection is new
+        self._links.watch(self.edges.keys() - {endpoint}, (endpoint,))
+        self._schedule(edge, self._next_tick(now))
+        return True
+
     def stop(self) -> None:
         self.edges = {}
         self._heap = []
@@ -342,7 +353,7 @@ class Monitor:
         edge.streak += 1
         interval = self._settings.probe_interval
         edge.record(True, now, interval)
-        self._links.record(edge.subject.endpoint, edge.sent_at, answered=True)
+        self._links.record(edge.subject.endpoint, edge.sent_at, answered=True, late=edge.late > 0)
         skipped = self._skipped_probes(now)
         if skipped and edge.streak >= STABLE_AFTER:
             skipped = min(skipped + 1, MAX_SKIPPED_PROBES)  # on top of the interval that it always skips
@@ -368,8 +379,11 @@ class Monitor:
         if refused or not edge.misses_allowed:
             edge.failed_by = reason
             edge.record(False, now, settings.probe_interval)
-            unhealthy = reason is AlertReason.UNHEALTHY
-            self._links.record(edge.subject.endpoint, edge.sent_at, answered=unhealthy, healthy=not unhealthy)
+            endpoint, unhealthy = edge.subject.endpoint, reason is AlertReason.UNHEALTHY
+            if refused:
+                self._links.refused(endpoint)
+            else:
+                self._links.record(endpoint, edge.sent_at, answered=unhealthy, healthy=not unhealthy)
         else:
             edge.misses_allowed -= 1
         backs_off = reason is AlertReason.SILENT and (edge.faulty or edge.repeats)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import xxhash
 
-from rapid.detection.alert import Alert, Status
+from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.overlay.cut import described
 from rapid.overlay.member import Endpoint, Member, NodeId
 
@@ -28,6 +28,7 @@ class SubjectReports:
         "inferred",
         "leaving",
         "observers",
+        "refused",
         "reported",
         "revisions",
         "subject",
@@ -48,6 +49,8 @@ class SubjectReports:
         """The rings on which an UP or DOWN report was ever received."""
         self.down: int = 0
         """The reported rings whose report has not been withdrawn."""
+        self.refused: int = 0
+        """Those among them whose observer was refused a connection."""
         self.revisions: dict[int, int] | None = None
         """The revisions of the reports by ring, where they are not 0; None when all are 0."""
         self.leaving: int = 0
@@ -110,6 +113,8 @@ class SubjectReports:
             return
         self.reported |= new
         self.down = self.down & ~new if alert.status is WITHDRAWN else self.down | new
+        is_refusal = alert.status is DOWN and alert.reason is AlertReason.REFUSED
+        self.refused = self.refused | new if is_refusal else self.refused & ~new
         if alert.revision:
             self.revisions = self.revisions or {}
             for ring in range(new.bit_length()):

@@ -68,7 +68,8 @@ def test_forgotten_outcomes_clear_the_verdict_and_keep_the_backoff():
 @pytest.mark.parametrize(("rtt", "noisy"), [(RESEND - 0.01, False), (RESEND + 0.01, True), (0.9, True)])
 def test_an_answer_after_the_resend_is_noise(rtt, noisy):
     bench = settled()
-    bench.subjects[bench.one].rtt = rtt
+    for subject in bench.subjects.values():
+        subject.rtt = rtt
     bench.run(4.0)
     assert bench.links.is_noisy(bench.now) is noisy
 
@@ -100,6 +101,7 @@ def test_noise_delays_the_report_of_a_silent_subject_and_not_of_an_unhealthy_one
         for _ in range(WINDOW):
             bench.links.record(endpoint, bench.now, answered=False)
         bench.links.heard(endpoint, bench.now, resent=True)
+        bench.subjects[endpoint].rtt = RESEND + 0.01 * (fault == "silent")
     bench.monitor.configure(bench.configuration, at(0), bench.now)  # another view keeps what was measured
     if fault == "silent":
         bench.subjects[bench.one].silent_from = bench.now
@@ -113,7 +115,10 @@ def test_a_failed_health_check_is_no_missed_probe():
     bench.subjects[bench.one].passes = False
     bench.until_verdict(bench.one)
     bench.links.distrust(bench.one)
-    assert not bench.links.is_worse(bench.one, bench.now, least=1)
+    for endpoint in bench.subjects.keys() - {bench.one}:
+        bench.links.record(endpoint, bench.now, answered=False)
+        bench.links.heard(endpoint, bench.now + 1, resent=True)
+    assert not bench.links.is_worse(bench.one, bench.now + 1)
 
 
 @pytest.mark.parametrize("lags", [False, True])

@@ -2,73 +2,213 @@
 
 import pytest
 
-from rapid.detection.link_quality import MEMORY, RECOVERED_AFTER, WINDOW, LinkQuality
+from rapid.detection.link_quality import (
+    CALM,
+    MEMORY,
+    MISSES,
+    PROOF,
+    RECOVERED_AFTER,
+    REFUSALS,
+    WINDOW,
+    LinkQuality,
+)
 from rapid.overlay.member import Endpoint
 
 ONE, *OTHERS = [Endpoint("10.0.0.1", 7000 + number) for number in range(9)]
 
 
-def watched():
-    links = LinkQuality(1.0)
-    links.watch((), [ONE, *OTHERS])
+def watched(others=8, interval=1.0):
+    links = LinkQuality(interval)
+    links.watch((), [ONE, *OTHERS[:others]])
     return links
 
 
-def miss(links, subjects, times, *, answer_at=None):
+def miss(links, subjects, times, *, at=0.0, answer_at=None):
     for subject in subjects:
         for _ in range(times):
-            links.record(subject, 0.0, answered=False)
+            links.record(subject, at, answered=False)
         if answer_at is not None:
             links.heard(subject, answer_at, resent=False)
 
 
+def answer(links, subjects, times=1, *, at=1.0, late=False):
+    for subject in subjects:
+        for _ in range(times):
+            links.heard(subject, at, resent=late)
+            links.record(subject, at, answered=True, late=late)
+
+
 @pytest.mark.parametrize(("misses", "worse"), [(7, False), (8, True)])
-def test_a_subject_must_miss_four_times_as_many_probes_as_the_others(misses, worse) -> None:
+def test_a_subject_must_miss_four_times_as_many_probes_as_the_others(misses, worse):
     links = watched()
     miss(links, OTHERS, 2, answer_at=1.0)
     miss(links, [ONE], misses)
     assert links.is_worse(ONE, 2.0) is worse
 
 
-def test_subjects_that_stay_silent_are_no_noise_and_neither_is_one_bad_subject() -> None:
+@pytest.mark.parametrize("silent", [1, 4, 8])
+def test_subjects_that_stay_silent_are_no_noise(silent):
     links = watched()
-    miss(links, OTHERS[1:], 10)
-    miss(links, OTHERS[:1], 10, answer_at=1.0)
-    miss(links, [ONE], 1)
+    miss(links, [ONE, *OTHERS[:silent]], 4)
     assert links.is_worse(ONE, 2.0)
-    assert not links.is_worse(ONE, 2.0, least=2)
     assert not links.is_noisy(2.0)
+    assert not links.explains(OTHERS[-1], 2.0, 2.0)
 
 
-def test_a_long_silence_and_a_failed_health_check_count_in_any_noise() -> None:
+@pytest.mark.parametrize(("slow", "worse"), [(1, True), (6, True), (7, False)])
+def test_a_group_that_is_clearly_worse_than_two_others_is_no_noise(slow, worse):
     links = watched()
-    miss(links, OTHERS, 10, answer_at=1.0)
-    miss(links, [ONE], 5)
-    assert [links.is_worse(ONE, now) for now in (WINDOW - 0.1, WINDOW)] == [False, True]
-    links.record(ONE, 2.0, answered=True, healthy=False)
-    assert links.is_worse(ONE, 3.0)
+    miss(links, [ONE, *OTHERS[:slow]], 4, answer_at=1.0)
+    assert links.is_worse(ONE, 2.0) is worse
+    assert links.is_noisy(2.0, ONE) is not worse
 
 
-def test_a_few_answers_in_a_row_clear_a_subject_and_count_anew_after_a_report() -> None:
+@pytest.mark.parametrize(("misses", "is_apart"), [(3, False), (4, True)])
+def test_a_group_stands_apart_with_four_times_the_trouble(misses, is_apart):
     links = watched()
-    miss(links, [ONE], 10)
-    for _ in range(RECOVERED_AFTER):
-        assert links.is_worse(ONE, 1.0)
+    answer(links, OTHERS[:1], 2, late=True)
+    miss(links, OTHERS[1:4], 1, answer_at=1.0)
+    miss(links, OTHERS[4:], misses, answer_at=1.0)
+    miss(links, [ONE], 4)
+    assert links.is_worse(ONE, 2.0) is is_apart
+
+
+@pytest.mark.parametrize(
+    ("answers", "began", "worse"), [(PROOF, 1.1, True), (PROOF, 0.9, False), (9, 5, False)]
+)
+def test_a_silence_that_began_after_the_last_late_answer_is_no_noise(answers, began, worse):
+    links = watched()
+    miss(links, OTHERS, 3, answer_at=1.0)
+    answer(links, OTHERS[:1], answers)
+    miss(links, [ONE], 1, at=began)
+    miss(links, [ONE], MISSES, at=6.0)
+    assert links.is_worse(ONE, 7.0) is worse
+
+
+@pytest.mark.parametrize(("later_misses", "worse"), [(MISSES - 1, False), (MISSES, True)])
+def test_the_trouble_of_a_subject_that_answers_in_between_began_four_misses_ago(later_misses, worse):
+    links = watched()
+    miss(links, [ONE, *OTHERS], 3, answer_at=1.0)
+    answer(links, OTHERS[:1], PROOF)
+    miss(links, [ONE], later_misses, at=5.0)
+    assert links.is_worse(ONE, 7.0) is worse
+
+
+@pytest.mark.parametrize(("answers", "worse"), [(CALM - 1, False), (CALM, True)])
+def test_trouble_after_a_calm_is_not_compared_with_earlier_noise(answers, worse):
+    links = watched()
+    miss(links, OTHERS, 3, answer_at=1.0)
+    answer(links, [ONE], answers)
+    miss(links, [ONE], 4, at=5.0)
+    answer(links, OTHERS[:1], at=6.0, late=True)
+    assert links.is_worse(ONE, 7.0) is worse
+
+
+@pytest.mark.parametrize("interval", [1.0, 2.0])
+def test_noise_explains_nothing_for_longer_than_the_window(interval):
+    links, end = watched(interval=interval), WINDOW * interval
+    miss(links, [ONE, *OTHERS], 2, answer_at=1.0)
+    assert [links.is_worse(ONE, now) for now in (end + 0.9, end + 1)] == [False, True]
+    assert [links.is_noisy(now) for now in (end + 0.9, end + 1)] == [True, False]
+
+
+@pytest.mark.parametrize("fault", ["silent", "unhealthy", "refusing"])
+def test_a_long_silence_a_failed_health_check_and_refusals_count_in_any_noise(fault):
+    links = watched()
+    miss(links, OTHERS, 10, answer_at=10.0)
+    miss(links, [ONE], 1)
+    for _ in range(REFUSALS - 1):
+        links.refused(ONE)
+    now = WINDOW - 0.1
+    assert (links.is_worse(ONE, now), links.explains(ONE, now, 5.0)) == (False, True)
+    if fault == "unhealthy":
+        links.record(ONE, 2.0, answered=True, healthy=False)
+    elif fault == "refusing":
+        links.refused(ONE)
+    else:
+        now = WINDOW
+    assert (links.is_worse(ONE, now), links.explains(ONE, now, 5.0)) == (True, False)
+
+
+@pytest.mark.parametrize("answers", ["in time", "late"])
+def test_any_answer_ends_a_silence_and_a_series_of_refusals(answers):
+    links = watched()
+    miss(links, OTHERS, 10, answer_at=10.0)
+    miss(links, [ONE], 1)
+    for _ in range(REFUSALS):
+        links.refused(ONE)
+    if answers == "late":
+        links.heard(ONE, 1.0, resent=False)
+    else:
         links.record(ONE, 1.0, answered=True)
-    assert not links.is_worse(ONE, 1.0)
-    links.distrust(ONE)
-    assert links.is_worse(ONE, 1.0)
+    links.refused(ONE)
+    assert not links.is_worse(ONE, WINDOW + 1.0)
 
 
-def test_late_answers_of_a_quarter_are_noise_for_a_while() -> None:
+def test_on_a_sound_network_the_failure_detector_decides_until_the_subject_has_recovered():
+    """A detector of the application may condemn a subject that has missed nothing."""
     links = watched()
-    for subject in OTHERS[:2]:
-        links.heard(subject, 1.0, resent=True)
-    assert [links.is_noisy(now) for now in (MEMORY + 0.9, MEMORY + 1.0)] == [True, False]
+    for _ in range(2):
+        for _ in range(RECOVERED_AFTER):
+            assert links.is_worse(ONE, 1.0)
+            answer(links, [ONE])
+        assert not links.is_worse(ONE, 1.0)
+        links.distrust(ONE)
+
+
+def test_misses_leave_the_window():
+    links = watched()
+    miss(links, OTHERS, 5, answer_at=1.0)
+    miss(links, [ONE], 2 * WINDOW, answer_at=1.0)
+    assert not links.is_worse(ONE, 2.0)
+
+
+@pytest.mark.parametrize(("late", "noisy"), [([1, 1], False), ([3], False), ([2, 1], True)])
+def test_noise_is_a_trouble_of_three_among_a_quarter_of_the_subjects(late, noisy):
+    links = watched()
+    for subject, times in zip(OTHERS, late, strict=False):
+        answer(links, [subject], times, late=True)
+    assert links.is_noisy(2.0) is links.explains(ONE, 2.0, 2.0) is noisy
     assert not links.is_noisy(2.0, besides=OTHERS[0])
 
 
-def test_the_network_is_degraded_when_most_answer_late_repeatedly_and_until_the_noise_ends() -> None:
+def test_noise_explains_only_reports_whose_misses_it_has_lasted_into():
+    links = watched()
+    miss(links, OTHERS, 1, answer_at=1.0)
+    answer(links, OTHERS[:1], PROOF)
+    assert [links.explains(ONE, 9.0, at) for at in (MISSES + 1.9, MISSES + 2)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("others", "late", "explains"),
+    [
+        ([0, 0, 3, 3], 0, True),
+        ([0, 0, 3, 3], 1, False),
+        ([0, 1, 1, 3], 3, True),
+        ([1, 1, 1, 3], 4, False),
+        ([0, 0, 0, 3, 3], 0, True),
+        ([0, 0, 0, 0, 3, 3], 0, False),
+    ],
+)
+def test_an_observer_objects_for_a_subject_that_is_not_much_worse_than_its_best_third(others, late, explains):
+    links = watched(len(others))
+    for subject, misses in zip(OTHERS, others, strict=False):
+        miss(links, [subject], misses, answer_at=1.0)
+    answer(links, [ONE], late, late=True)
+    miss(links, [ONE], 2)
+    assert links.explains(ONE, 2.0, 2.0) is explains
+
+
+@pytest.mark.parametrize("late", [False, True])
+def test_an_observer_objects_for_a_subject_that_answers_in_time_again(late):
+    links = watched(3)
+    miss(links, OTHERS[:3], 1, answer_at=1.0)
+    miss(links, [ONE], 8)
+    answer(links, [ONE], RECOVERED_AFTER, late=late)
+    assert links.explains(ONE, 2.0, 2.0) is not late
+
+
+def test_the_network_is_degraded_when_most_answer_late_repeatedly_and_until_the_noise_ends():
     links = watched()
     for now, degraded in ((1.0, False), (1.5, False), (3.0, True)):
         for subject in OTHERS[:5]:
@@ -77,89 +217,10 @@ def test_the_network_is_degraded_when_most_answer_late_repeatedly_and_until_the_
     assert [links.is_degraded(now) for now in (MEMORY + 2.9, MEMORY + 3.0)] == [True, False]
 
 
-def test_a_member_without_subjects_sees_a_sound_network() -> None:
+def test_a_member_without_subjects_sees_a_sound_network():
     links = LinkQuality(1.0)
-    assert (links.is_noisy(0.0), links.is_degraded(0.0), links.is_worse(ONE, 0.0)) == (False, False, False)
-
-
-def test_the_window_and_the_memory_are_counted_in_probe_intervals() -> None:
-    links = LinkQuality(2.0)
-    links.watch((), [ONE, *OTHERS])
-    miss(links, OTHERS, 10, answer_at=0.0)
-    miss(links, [ONE], 1)
-    assert [links.is_worse(ONE, now) for now in (2 * WINDOW - 0.1, 2 * WINDOW)] == [False, True]
-    assert [links.is_noisy(now) for now in (2 * MEMORY - 0.1, 2 * MEMORY)] == [True, False]
-
-
-def test_misses_leave_the_window() -> None:
-    links = watched()
-    miss(links, [ONE], WINDOW + 1)
-    assert [links.is_worse(ONE, 1.0, least) for least in (WINDOW, WINDOW + 1)] == [True, False]
-
-
-@pytest.mark.parametrize("answers", ["in time", "late"])
-def test_any_answer_ends_a_silence(answers) -> None:
-    links = watched()
-    miss(links, OTHERS, 10, answer_at=1.0)
-    miss(links, [ONE], 1, answer_at=1.0 if answers == "late" else None)
-    if answers == "in time":
-        links.record(ONE, 1.0, answered=True)
-    assert not links.is_worse(ONE, WINDOW + 1.0)
-    links.record(ONE, 5.0, answered=False)
-    links.record(ONE, 6.0, answered=False)
-    assert [links.is_worse(ONE, now) for now in (WINDOW + 4.9, WINDOW + 5.0)] == [False, True]
-
-
-def test_on_a_sound_network_the_failure_detector_decides_until_the_subject_has_recovered() -> None:
-    """A detector of the application may condemn a subject that has missed nothing."""
-    links = watched()
-    for _ in range(2):
-        for _ in range(RECOVERED_AFTER):
-            assert links.is_worse(ONE, 1.0)
-            links.record(ONE, 1.0, answered=True)
-        assert not links.is_worse(ONE, 1.0)
-        links.distrust(ONE)
-
-
-def test_a_subject_without_misses_is_no_worse_than_a_noisy_network() -> None:
-    links = watched()
-    miss(links, OTHERS, 1, answer_at=1.0)
-    assert not links.is_worse(ONE, 2.0)
-    links.distrust(ONE)
-    assert not links.is_worse(ONE, 2.0)
-
-
-@pytest.mark.parametrize(("late", "worse"), [(3, True), (4, True), (5, False)])
-def test_silent_subjects_are_noise_only_when_most_others_answer_late(late, worse) -> None:
-    links = watched()
-    for subject in (ONE, *OTHERS[:late]):
-        links.heard(subject, 1.0, resent=True)
-    miss(links, OTHERS, 2)
-    miss(links, [ONE], 7)
-    assert links.is_worse(ONE, 2.0) is worse
-
-
-def test_the_misses_before_a_silence_remain_noise() -> None:
-    links = watched()
-    for subject in OTHERS:
-        for answered in (False, True, False, False):
-            links.record(subject, 0.0, answered=answered)
-    miss(links, [ONE], 3)
-    assert not links.is_worse(ONE, 1.0)
-    miss(links, [ONE], 1)
-    assert links.is_worse(ONE, 1.0)
-
-
-@pytest.mark.parametrize(("others", "needed"), [(1, 8), (2, 4), (3, 1)])
-def test_the_worst_other_subject_is_left_out_only_if_two_remain(others, needed) -> None:
-    links = LinkQuality(1.0)
-    links.watch((), [ONE, *OTHERS[:others]])
-    miss(links, OTHERS[:1], 2, answer_at=1.0)
-    assert links.is_noisy(2.0), "among few subjects one is a quarter"
-    miss(links, [ONE], needed - 1)
-    assert not links.is_worse(ONE, 2.0, least=1)
-    miss(links, [ONE], 1)
-    assert links.is_worse(ONE, 2.0, least=1)
+    assert not any((links.is_noisy(0.0), links.is_degraded(0.0), links.is_worse(ONE, 0.0)))
+    assert not links.explains(ONE, 0.0, 0.0)
 
 
 @pytest.mark.parametrize(
@@ -167,7 +228,7 @@ def test_the_worst_other_subject_is_left_out_only_if_two_remain(others, needed) 
     [(4, (1.0, 3.0), 3.0), (8, (1.0, 2.0), 2.0), (8, (1.0, 3.0), 1.0 + MEMORY)],
     ids=["half of the subjects", "one stall", "long ago"],
 )
-def test_what_is_no_degraded_network(late, times, now) -> None:
+def test_what_is_no_degraded_network(late, times, now):
     links = LinkQuality(1.0)
     links.watch((), OTHERS)
     for at in times:

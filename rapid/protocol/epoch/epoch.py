@@ -18,6 +18,7 @@ from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_2, LEVEL_0_3, Endpoint, Member, NodeId
 from rapid.overlay.steps import AT_ONCE, PAUSE
 from rapid.protocol.context import Context
+from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch import audience
 from rapid.protocol.epoch.agreement import Agreement
 from rapid.protocol.epoch.alert_batch import AlertBatch
@@ -27,14 +28,13 @@ from rapid.protocol.epoch.own_reports import OwnReports
 from rapid.protocol.epoch.proposer import Proposer
 from rapid.protocol.epoch.quorum_check import QuorumCheck
 from rapid.protocol.epoch.reinforcement import Reinforcement
+from rapid.protocol.epoch.resumption import Resumption
 from rapid.protocol.epoch.survey import Survey
 from rapid.protocol.epoch.timer import Timed, Timer, earliest
 from rapid.protocol.epoch.writes import Writes
 from rapid.protocol.messages import GossipBatch
 from rapid.protocol.outputs import VotersMissing
 
-OWN_MISSES = 2
-"""The probes that a subject must have missed for an observer in a noisy network to echo other reports."""
 NAMED_VOTERS = 20
 """How many silent voters a member without a quorum names."""
 OWN_JOINERS = 1 << 15
@@ -114,12 +114,13 @@ class Epoch:
         self._survey = Survey(configuration, me, settings) if surveys else None
         self._resent, self._resend_at = 0, -inf
         """How often this non-voter has resent its latest reports, and when it may do so again."""
+        self._resumption: Resumption | None = None
         self._timers = self._list_timers()
 
     def _list_timers(self) -> list[Timed]:
         """Return everything that :meth:`wake` serves."""
         parts = self.batch, self.gossip, self.agreement, self._quorum_check, self._reinforcement, self._writes
-        optional = [part for part in (self._survey, self._convergecast) if part is not None]
+        optional = [part for part in (self._survey, self._convergecast, self._resumption) if part is not None]
         return [self._next_step, *parts, *self._proposer.timers, *optional]
 
     def inherit(self, previous: Epoch, now: float) -> None:
@@ -133,18 +134,20 @@ class Epoch:
             self._reinforcement.inherit(previous._reinforcement, now + self._settings.batch_idle_window / 2)
         for report in self._own.inherit(previous._own):
             subject = report.subject
-            if report.rings:
+            if report.rings and report.at > -inf:
                 self.alert(subject, Status.DOWN, report.rings, now, report.reason)
                 self._own.backdate(report)
             elif report.objected and self._reinforcement.watches((subject.endpoint, subject.node_id)):
                 self.batch.add(self._own.withdraw(subject, report.objected), now)
+        if previous._resumption is not None and previous._resumption.due < inf:
+            self._resumption = previous._resumption
         survey = previous._survey
         if survey is not None and self._survey is not None and survey.due < inf:
             self._survey = survey
-            self._timers = self._list_timers()
             survey.carry_over(self.configuration)
             for endpoint in survey.unreachable:
                 self._report_survey(endpoint, now)
+        self._timers = self._list_timers()
         if self.batch:
             self._backlog += self.batch.take()
             self._step(now)
@@ -189,6 +192,14 @@ class Epoch:
         """Consider the quorum lost until a majority of the voters answers in this epoch."""
         self._quorum_check.await_majority(now)
 
+    def resume(self, stored: DurableState, now: float) -> None:
+        """Continue from a state file. The others may have removed this member meanwhile, or be about to."""
+        self.agreement.restore(stored, now)
+        self.await_majority(now)
+        self._resumption = Resumption(self._context)
+        self._resumption.begin(self.configuration, now)
+        self._timers = self._list_timers()
+
     def missing_voters(self, now: float) -> VotersMissing | None:
         """Return some of the silent voters while the quorum is lost; None otherwise."""
         if not self.quorum_lost:
@@ -196,6 +207,7 @@ class Epoch:
         mine, asked_before = self.configuration, now - self._settings.probe_timeout
         silent = {voter for voter, at in self._quorum_check.silent.items() if at <= asked_before}
         missing = sorted(voter for voter in silent.union(self.detector.failing) if mine.votes(voter))
+        missing = [voter for voter in missing if voter != self._me]  # its observers may report it
         needed = max(1, len(missing) - mine.voter_count + classic_quorum(mine.voter_count))
         return VotersMissing(tuple(missing[:NAMED_VOTERS]), needed) if missing else None
 
@@ -305,11 +317,19 @@ class Epoch:
     def on_ack(self, peer: Endpoint, node_id: NodeId, now: float) -> None:
         """A process has answered a probe."""
         self._review(peer, now)
+        if self._resumption is not None:
+            self._resumption.heard(peer)
         if self._survey is None or self._survey.due == inf:
             return
         member = self.configuration.member(peer)
         if member is not None and member.node_id == node_id and self._survey.heard(peer, now):
             self._report_survey(peer, now)
+
+    def on_resumed(self, peer: Endpoint, now: float) -> None:
+        """A new process has resumed as this member, so a report of the earlier one has expired."""
+        if (report := self._own.standing(peer)) is not None:
+            report.at = -inf
+            self._review(peer, now)
 
     def on_outsider_ack(self, peer: Endpoint, node_id: NodeId, number: int, now: float) -> None:
         """A process that is not in this cluster has answered the probe with this number."""
@@ -359,6 +379,8 @@ class Epoch:
             self._run_quorum_check(now)
             self._quorum_check.look(now)
             self._advance_survey(now)
+        if self._resumption is not None:
+            self._resumption.wake(self.configuration, now)
         if not self._backlog:  # the other voters would propose a part of it
             if self._convergecast is not None:
                 self._convergecast.wake(now)
@@ -388,6 +410,8 @@ class Epoch:
             self.gossip.append(new, source, now)
             self._resent, self._resend_at = 0, -inf
             self._proposer.on_alert(new, now)
+            if new.reason is AlertReason.REFUSED and self.votes:
+                self._reinforcement.on_refusal(now)
             if source is not None and new.status in (Status.DOWN, Status.WITHDRAWN):
                 observers = self.configuration.observers(new.subject.endpoint)
                 if mine := ring_bits(observers, self._me) & new.rings:
@@ -431,8 +455,9 @@ class Epoch:
             if not rings or (reports.removes and self._own.standing(subject.endpoint)):
                 continue
             if self._objects(reports, now):
-                self._stats["objections"] += 1
-                self.batch.add(self._own.withdraw(subject, rings), now)
+                if not self._own.objects(subject.endpoint):
+                    self._stats["objections"] += 1
+                    self.batch.add(self._own.withdraw(subject, rings), now)
                 continue
             self._stats["reinforcements"] += 1
             if reports.change is Status.UP:
@@ -449,7 +474,8 @@ class Epoch:
         links, subject = self._context.links, reports.subject.endpoint
         if not self._is_current or not reports.removes or reports.leaving:
             return False
-        return links.is_noisy(now, subject) and not links.is_worse(subject, now, OWN_MISSES)
+        since = self._reinforcement.unstable_since((subject, reports.subject.node_id))
+        return links.explains(subject, now, since)
 
     def _advance_survey(self, now: float) -> None:
         """Advance the survey: send its probes, and report the members that stayed silent."""

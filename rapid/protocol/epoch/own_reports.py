@@ -85,6 +85,11 @@ class OwnReports:
         report = self._down.get(subject)
         return report if report is not None and report.rings else None
 
+    def objects(self, subject: Endpoint) -> bool:
+        """Return whether this member has objected to the reports of the subject, and not made one since."""
+        report = self._down.get(subject)
+        return report is not None and report.objected != 0
+
     def withdraw(self, subject: Member, objected: int = 0) -> Alert:
         """Make the alert that withdraws the report of a member, or objects to others' on these rings."""
         report = self._down.setdefault(subject.endpoint, Report(subject))

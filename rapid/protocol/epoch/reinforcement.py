@@ -15,12 +15,16 @@ UNOPPOSED = 2
 """The consecutive reviews without objections after which an unstable subject expires."""
 UNOPPOSED_IN_NOISE = 8
 """The same in a noisy network, which delays objections and makes a few reports of anyone likely."""
+REFUSAL_WAIT = 0.2
+"""The fraction of the timeout for which a member that refuses connections stays unstable in a noisy network.
+Its other observers may not be refused for seconds, because their connections stall."""
 
 
 class _Watch:
-    __slots__ = ("inherited", "reviews", "since", "unopposed")
+    __slots__ = ("began", "inherited", "reviews", "since", "unopposed")
 
     def __init__(self, since: float) -> None:
+        self.began = since
         self.since = since
         """When the current timeout began."""
         self.reviews = 0
@@ -33,12 +37,13 @@ class Reinforcement:
     """Reviews each unstable subject every ``timeout`` seconds, so that none blocks the proposal for long.
 
     At the first review its other observers answer: they echo the reports, or object. From the second on, the
-    subject expires if nobody objects, and is dismissed otherwise. When a single observer reports a member,
-    or only observers that are reported on as many rings themselves, the reports are suppressed instead.
+    subject expires if nobody objects, and is dismissed otherwise. The observers of a dismissed subject answer
+    at each review, so that an objection ends with the noise. When a single observer reports a member, or
+    only observers that are reported on as many rings themselves, the reports are suppressed instead.
     ``due`` is the next time to :meth:`wake`.
 
-    ``is_noisy`` tells whether the network is noisy, apart from one subject. With None, as among members of
-    older releases, every subject expires at its second review.
+    ``is_noisy`` tells whether the network is noisy, apart from one subject that became unstable at a given
+    time. With None, as among members of older releases, every subject expires at its second review.
     """
 
     def __init__(
@@ -46,7 +51,7 @@ class Reinforcement:
         detector: CutDetector,
         timeout: float,
         stats: Counter[str],
-        is_noisy: Callable[[float, Endpoint], bool] | None = None,
+        is_noisy: Callable[[float, Endpoint, float], bool] | None = None,
     ) -> None:
         self._detector = detector
         self._timeout = timeout
@@ -55,6 +60,8 @@ class Reinforcement:
         self._watches: dict[Process, _Watch] = {}
         """The subjects in the order of their next review. Some may no longer be unstable."""
         self._not_before = -inf
+        self._refusals_at = inf
+        """When to expire the members that refuse connections."""
         self.due = inf
 
     def inherit(self, previous: Reinforcement, not_before: float) -> None:
@@ -68,6 +75,10 @@ class Reinforcement:
         """Return whether this subject will be reviewed."""
         return process in self._watches
 
+    def unstable_since(self, process: Process) -> float:
+        """Return when a subject under review became unstable."""
+        return self._watches[process].began
+
     def watch(self, now: float) -> None:
         """Start the timeout of the subjects that have become unstable."""
         for process in self._detector.take_unstable():
@@ -79,10 +90,18 @@ class Reinforcement:
                 self._watches[process] = _Watch(now)
                 self._reschedule()
 
+    def on_refusal(self, now: float) -> None:
+        """Handle a report of a refused connection. Further ones prolong the wait, as they may be related."""
+        if self._is_noisy is not None:
+            self._refusals_at = now + REFUSAL_WAIT * self._timeout
+            self._reschedule()
+
     def wake(self, now: float) -> list[SubjectReports]:
         """Review the subjects that are due, and return those that every observer has to answer now."""
         watches, detector = self._watches, self._detector
         asked = []
+        if now >= self._refusals_at:
+            self._expire_refusing(now)
         for process in list(takewhile(lambda one: watches[one].since + self._timeout <= now, watches)):
             watch = watches.pop(process)
             reports = detector.undecided(process)
@@ -94,18 +113,26 @@ class Reinforcement:
                 detector.suppress(reports)
             else:
                 watch.since, watches[process] = now, watch
-                if not watch.reviews:
+                if not watch.reviews or (reports.dismissed and not reports.expired):
                     asked.append(reports)
                 if not reports.expired:
                     self._review(watch, reports, now)
         self._reschedule()
         return asked
 
+    def _expire_refusing(self, now: float) -> None:
+        self._refusals_at = inf
+        assert self._is_noisy is not None, "older releases wait for all reviews"
+        for reports in self._detector.refusing:
+            if self._is_noisy(now, reports.subject.endpoint, -inf):
+                self._stats["unstable_subjects_expired"] += 1
+                self._detector.expire(reports)
+
     def _review(self, watch: _Watch, reports: SubjectReports, now: float) -> None:
         needed, opposed = UNOPPOSED, False
         if self._is_noisy is not None and reports.removes and not reports.leaving:
             opposed = self._detector.is_opposed(reports)
-            if self._is_noisy(now, reports.subject.endpoint):
+            if self._is_noisy(now, reports.subject.endpoint, watch.began):
                 needed = UNOPPOSED_IN_NOISE
         watch.reviews += 1
         watch.unopposed = 0 if opposed else watch.unopposed + 1
@@ -118,4 +145,5 @@ class Reinforcement:
 
     def _reschedule(self) -> None:
         first = next(iter(self._watches.values()), None)
-        self.due = inf if first is None else max(first.since + self._timeout, self._not_before)
+        review_at = inf if first is None else max(first.since + self._timeout, self._not_before)
+        self.due = min(review_at, self._refusals_at)

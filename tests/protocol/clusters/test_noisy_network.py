@@ -35,8 +35,7 @@ def test_a_minute_of_loss_on_all_links_removes_nobody(tcp, voters) -> None:
 
 
 def test_the_check_finds_observers_that_ignore_the_noise(monkeypatch) -> None:
-    monkeypatch.setattr(LinkQuality, "_count_late", lambda *arguments: (0, 10))
-    monkeypatch.setattr(LinkQuality, "heard", lambda *arguments, **resent: None)
+    monkeypatch.setattr(LinkQuality, "_lasts", lambda *arguments: False)
     assert is_anyone_removed(Link(loss=0.3, tcp=True))
 
 

@@ -9,7 +9,7 @@ from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.alert_rules import WITNESSES
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import LEVEL_0_3
-from rapid.protocol.epoch.epoch import NAMED_VOTERS, OWN_MISSES
+from rapid.protocol.epoch.epoch import NAMED_VOTERS
 from rapid.protocol.outputs import VotersMissing
 from tests.protocol.epoch.test_epoch_alone import ALL, LAN, Alone, others_than
 from tests.protocol.fakes import named
@@ -24,12 +24,22 @@ def with_unstable_subject(*, noisy, misses=0, status=Status.DOWN, level=4):
     alone = member(level=level)
     subject, links = alone.subject, alone.context.links
     links.watch((), [at(subject), at(99)])
+    for _ in range(2 * noisy):
+        links.record(at(99), 0.0, answered=False)
     links.heard(at(99 if noisy else subject), 0.0, resent=True)
     for _ in range(misses):
         links.record(at(subject), 0.0, answered=False)
     rings = sum(others_than(alone.rings(subject))[:5])
     alone.hears(0.0, alerts=(alone.down(subject, rings)._replace(status=status),))
     return alone, subject
+
+
+def add_noise(alone):
+    links = alone.context.links
+    links.watch((), [at(99)])
+    for _ in range(2):
+        links.record(at(99), 0.0, answered=False)
+    links.heard(at(99), 0.0, resent=True)
 
 
 def own_alerts(alone):
@@ -39,8 +49,8 @@ def own_alerts(alone):
 @pytest.mark.parametrize(
     ("case", "answer"),
     [
-        ({"noisy": True, "misses": OWN_MISSES - 1}, Status.WITHDRAWN),
-        ({"noisy": True, "misses": OWN_MISSES}, Status.DOWN),
+        ({"noisy": True, "misses": 3}, Status.WITHDRAWN),
+        ({"noisy": True, "misses": 8}, Status.DOWN),
         ({"noisy": False}, Status.DOWN),
         ({"noisy": True, "level": 3}, Status.DOWN),
         ({"noisy": True, "status": Status.LEAVING}, Status.DOWN),
@@ -213,6 +223,15 @@ def test_a_lease_does_not_restore_the_quorum_of_a_voter():
 # -- voters that are missing
 
 
+def test_a_member_does_not_miss_itself():
+    alone = member()
+    alone.hears(0.0, alerts=(alone.down(0, 0b1111),))
+    alone.epoch.await_majority(0.0)
+    alone.run(2.0)
+    assert at(0) in alone.epoch.detector.failing
+    assert at(0) not in alone.epoch.missing_voters(2.0).voters
+
+
 def test_a_member_without_a_quorum_names_the_silent_voters_and_how_many_must_return():
     alone = member(7, voters=5)
     alone.hears(0.0, alerts=(alone.down(6, ALL >> 5),))
@@ -273,8 +292,8 @@ def test_one_review_answers_for_every_unstable_subject_that_this_member_observes
     reported, *subjects = [number for number in range(1, 40) if 0 < alone.rings(number).bit_count() < 3][:3]
     stranger = next(number for number in range(1, 40) if not alone.rings(number))
     joiner = next(one for one in map(named, range(999)) if at(0) in alone.view.subjects(one.endpoint)[4:])
-    alone.context.links.watch((), [at(99)])
-    alone.context.links.heard(at(99), 0.0, resent=noisy)
+    if noisy:
+        add_noise(alone)
     alone.epoch.alert(alone.member(reported), Status.DOWN, 1 << alone.rings(reported).bit_length() - 1, 0.0)
     downs = [
         alone.down(one, sum(others_than(alone.rings(one))[:4])) for one in (stranger, reported, *subjects)
@@ -288,8 +307,7 @@ def test_one_review_answers_for_every_unstable_subject_that_this_member_observes
 def test_an_observer_with_a_standing_report_does_not_object_on_its_other_rings():
     alone = member(5)
     subject = next(number for number in range(1, 5) if 1 < alone.rings(number).bit_count() < 5)
-    alone.context.links.watch((), [at(99)])
-    alone.context.links.heard(at(99), 0.0, resent=True)
+    add_noise(alone)
     alone.epoch.alert(alone.member(subject), Status.DOWN, 1 << alone.rings(subject).bit_length() - 1, 0.0)
     alone.hears(0.0, alerts=(alone.down(subject, sum(others_than(alone.rings(subject))[:5])),))
     alone.run(REVIEW + 1.0)
@@ -334,8 +352,7 @@ def test_only_the_voters_that_an_alert_can_name_survey(index):
 
 def test_in_a_noisy_network_a_survey_takes_longer_to_find_a_member_silent():
     alone = member(10, voters=5)
-    alone.context.links.watch((), [at(99)])
-    alone.context.links.heard(at(99), 0.0, resent=True)
+    add_noise(alone)
     alone.hears(0.0, alerts=(alone.down(7, 1),))
     for now, is_reported in ((5.0, False), (10.0, True)):
         alone.run(now)

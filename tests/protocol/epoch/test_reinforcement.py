@@ -116,7 +116,7 @@ def test_all_that_are_due_are_returned_at_once(number: int) -> None:
 def unstable_member(noisy: bool = False, status: Status = Status.DOWN) -> Watched:
     """Member 1 is reported on half of its rings from 0 s on."""
 
-    def is_noisy(now: float, besides: Endpoint) -> bool:
+    def is_noisy(now: float, besides: Endpoint, since) -> bool:
         return noisy and now > 0 and besides == at(1)
 
     watched = Watched(is_noisy)
