@@ -101,6 +101,17 @@ class Leasing:
                     LeaseRenewed(mine.cluster_id, mine.version, until, self._settled, self._installed)
                 )
 
+    def on_late(self, message: LeaseMessage) -> None:
+        """Tell the version to a member that has turned to this further keeper, with a probe.
+
+        The voter that was to send it the decision may have failed. The first keeper gets many late requests
+        after each decision, and spares itself the probes.
+        """
+        mine = self._epoch.configuration
+        is_retry = isinstance(message, LeaseRequest) and mine.first_voter != self._context.me
+        if is_retry and (member := mine.member(message.sender)) is not None:
+            self._context.probe(member)
+
     def _grant(self, number: int, *, granted: bool, now: float) -> LeaseGrant:
         """Build the answer to a keeper's query, with this member's own request if one is nearly due."""
         own, mine = self._context.lease, self._epoch.configuration

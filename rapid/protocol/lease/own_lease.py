@@ -27,6 +27,8 @@ EARLIER = 0.1
 """The largest fraction of a lease by which slow answers bring the renewal forward."""
 FORGET = 0.9
 """The factor by which the remembered slowest answer decays with each new one."""
+LONGER_WAY = 1.01
+"""The factor by which the remembered fastest answer grows with each new one."""
 REST_PER_DELAY = 10
 """The least time between two renewals, as a multiple of the time that requests keep waiting in a queue.
 Otherwise a slow keeper would never empty it."""
@@ -91,8 +93,8 @@ class OwnLease:
         """The seconds that the last answer took."""
         self._fastest = inf
         """The fastest recent answer in seconds, which has waited in no queue."""
-        self._is_congested = False
-        """Whether requests wait in the keeper's queue. More keepers would only add their queries to it."""
+        self._rest = 0.0
+        """The least seconds between two renewals that the keeper's queue asks for, decaying by ``FORGET``."""
         self._numbers: int | None = None
         """The number of the last request. The first one is random, since an answer to an earlier process at
         this address may still come."""
@@ -173,7 +175,9 @@ class OwnLease:
     @property
     def _last_call(self) -> float:
         """When to ask many keepers at once; infinite if that has happened for this lease."""
-        return inf if self._made_last_call or self._is_congested else self.until - LAST_CALL * self.duration
+        # behind a keeper with a queue, more keepers would only add their queries to it
+        is_congested = self._rest > 2 * SHORTEST_REST * self.duration
+        return inf if self._made_last_call or is_congested else self.until - LAST_CALL * self.duration
 
     def _order_keepers(self, mine: Configuration) -> Sequence[Endpoint]:
         """Return the keepers in the order in which they are tried.
@@ -251,14 +255,14 @@ class OwnLease:
         return True
 
     def _schedule_renewal(self, mine: Configuration, sent: float, until: float, now: float) -> None:
-        """Renew earlier after a slow answer, but less often while all answers are slow."""
+        """Renew earlier after a slow answer, but less often while requests wait in a queue."""
         took, duration = now - sent, self.duration
-        self._fastest = min(took, self._fastest / FORGET**0.1)
-        rest = min(REST_PER_DELAY * (min(took, self._took) - self._fastest), LONGEST_REST * duration)
+        self._fastest = min(took, self._fastest * LONGER_WAY)
+        queued = min(took, self._took) - self._fastest  # one slow answer may be a pause
+        self._rest = min(max(REST_PER_DELAY * queued, FORGET * self._rest), LONGEST_REST * duration)
         self._took, self._slowest = took, max(took, FORGET * self._slowest)
         is_keeper = self._me == (self._stand_in or mine.first_voter)
         renew = RENEW_AFTER + (0 if is_keeper else SPREAD * self._rng.uniform(0.3, 0.9))
         early = until - (1 - renew) * duration - min(self._slowest, EARLIER * duration)
-        rested = min(sent + max(rest, SHORTEST_REST * duration), until - LAST_CALL * duration)
-        self._is_congested = rest > 2 * SHORTEST_REST * duration
+        rested = min(sent + max(self._rest, SHORTEST_REST * duration), until - LAST_CALL * duration)
         self.due = max(now, early, rested)
