@@ -28,6 +28,7 @@ class Edge:
         "passed",
         "phase",
         "deferred",
+        "refused_at",
         "repeats",
         "replaced",
         "rings",
@@ -53,6 +54,8 @@ class Edge:
         self.outcomes = 0
         self.streak = 0
         """The number of consecutive successful probes."""
+        self.refused_at = inf
+        """When the last probe was refused; infinite if it was not."""
         self.repeats = 0
         """The number of consecutive probes that the subject has missed silently since it became faulty."""
         self.misses_allowed = INITIAL_MISSES_ALLOWED

@@ -36,7 +36,8 @@ class FailureDetector(Protocol):
             now: Seconds on the subject's own clock, which never goes backwards and starts anywhere. One
                 ``settings.probe_interval`` passes on it for each probe, whatever happens. So a retry after a
                 refused connection, however soon, counts as much as a probe without an answer, and the time
-                that this process slept does not count.
+                that this process slept does not count. A refusal that comes late is also recorded for the
+                retries that were due meanwhile.
         """
 
     @property

@@ -24,9 +24,14 @@ LAG_PER_SKIPPED_PROBE = 0.05
 """Seconds of timer lag for which one probe of a healthy subject is skipped."""
 MAX_SKIPPED_PROBES = 3
 """The maximum number of probes skipped because of lag, or of a view change."""
+SKIPPED_PER_REFUSAL = 2
+"""How many times as many probes are skipped of a subject that is reported for refusing them. Each opens a
+connection, which costs as much as six answered probes."""
 STABLE_AFTER = 4
 """Consecutive answers after which a subject is probed in every other interval. Without this, an idle cluster
 sends two thirds more messages."""
+MOST_RETRIES = 3
+"""The most retries that one late refusal stands for."""
 BACKOFF_AFTER = 2
 """The probes of a faulty, silent subject that keep the usual pace, so that a short outage ends promptly."""
 LONGEST_PAUSE = 3
@@ -77,16 +82,16 @@ class Monitor:
     - Members that are given the same instant as ``tick_origin`` probe at the same ticks, in groups of
       bounded size, so that a subject answers several observers in one wake-up. The origin only shifts the
       ticks: with any value, or none, the intervals and timeouts are the same.
-    - While the view is ``changing``, such a probe waits for one interval, once. It waits up to
-      ``MAX_SKIPPED_PROBES`` intervals during the phases that normally take a fraction of one: after a refused
-      connection, and while ``collecting``. Where many processes share a machine, this leaves the processor to
-      those that have to agree.
+    - While the view is ``changing``, the probe of such a subject, or of a new one without a miss, waits
+      for one interval. It waits up to ``MAX_SKIPPED_PROBES`` intervals during the phases that normally take
+      a fraction of one: after a refused connection, and while ``collecting``. Where many processes share a
+      machine, this leaves the processor to those that have to agree.
     - A probe that is not answered within half of the timeout is sent once more, so that one lost message does
       not count as a failure. With ``checks`` the application checks the subject's health for each probe as
       well, and the probe succeeds only when both succeed in time.
     - A faulty subject that stays silent may be overloaded, so its probes back off and are not resent.
     - A refused connection means that the process has ended. The edge is then probed every ``probe_retry``
-      seconds until the failure detector decides.
+      seconds until the failure detector decides. After that, lag makes these costly probes rare.
     - A faulty edge is reported only if it is worse than the others; see :class:`LinkQuality`.
     - When most subjects answer late, the machine or the network is overloaded. That counts as lag, which
       lengthens the timeouts and skips probes.
@@ -318,7 +323,8 @@ class Monitor:
     def _advance(self, edge: Edge, deferrals: int, now: float) -> None:
         """Take an edge's next step: start a probe, resend it, or count it as failed."""
         if edge.phase == IDLE:
-            if edge.streak >= STABLE_AFTER and edge.deferred < deferrals:
+            is_reliable = edge.streak >= STABLE_AFTER or 0 < edge.streak == edge.outcomes
+            if is_reliable and edge.deferred < deferrals:
                 edge.deferred += 1
                 self._schedule(edge, edge.at + self._settings.probe_interval)
             else:
@@ -350,7 +356,7 @@ class Monitor:
     def _succeed(self, edge: Edge, now: float) -> None:
         """Record a successful probe and schedule the next one."""
         edge.misses_allowed = edge.repeats = 0
-        edge.streak += 1
+        edge.streak, edge.refused_at = edge.streak + 1, inf
         interval = self._settings.probe_interval
         edge.record(True, now, interval)
         self._links.record(edge.subject.endpoint, edge.sent_at, answered=True, late=edge.late > 0)
@@ -376,14 +382,13 @@ class Monitor:
         if edge.misses_allowed and now < self._restart_grace_until and may_resume(edge.subject):
             self._idle_until(edge, max(now, edge.sent_at + settings.probe_interval))
             return
-        if refused or not edge.misses_allowed:
-            edge.failed_by = reason
+        if refused:
+            self._record_refusal(edge, now)
+        elif not edge.misses_allowed:
+            edge.failed_by, edge.refused_at = reason, inf
             edge.record(False, now, settings.probe_interval)
             endpoint, unhealthy = edge.subject.endpoint, reason is AlertReason.UNHEALTHY
-            if refused:
-                self._links.refused(endpoint)
-            else:
-                self._links.record(endpoint, edge.sent_at, answered=unhealthy, healthy=not unhealthy)
+            self._links.record(endpoint, edge.sent_at, answered=unhealthy, healthy=not unhealthy)
         else:
             edge.misses_allowed -= 1
         backs_off = reason is AlertReason.SILENT and (edge.faulty or edge.repeats)
@@ -395,10 +400,20 @@ class Monitor:
             until = now
         else:
             repeats = edge.repeats - BACKOFF_AFTER
-            until = edge.sent_at + settings.probe_interval * backoff(1, repeats, LONGEST_PAUSE)
+            skipped = SKIPPED_PER_REFUSAL * self._skipped_probes(now) if refused else 0
+            until = edge.sent_at + settings.probe_interval * (backoff(1, repeats, LONGEST_PAUSE) + skipped)
         self._idle_until(edge, max(now, until))
         if is_reportable:
             self._steps.append(Faulty(edge))
+
+    def _record_refusal(self, edge: Edge, now: float) -> None:
+        """Record a refusal, and one for each retry that this process was too busy to send since the last."""
+        settings = self._settings
+        due = 1.0 if edge.faulty else min((now - edge.refused_at) / settings.probe_retry, MOST_RETRIES)
+        edge.failed_by, edge.refused_at = AlertReason.REFUSED, now
+        for _ in range(int(max(1.0, due))):
+            edge.record(False, now, settings.probe_interval)
+            self._links.refused(edge.subject.endpoint)
 
     def _answer_timeout(self, now: float) -> float:
         """Return the seconds to wait for an answer to each message of a probe."""

@@ -264,11 +264,11 @@ def test_while_the_view_changes_a_stable_subject_is_probed_at_most_an_interval_l
     assert [after - before for before, after in pairwise(retries)] == pytest.approx([0.6, 1.0, 1.0])
 
 
-def test_a_view_change_defers_no_probe_of_a_new_or_a_refusing_subject() -> None:
+def test_a_view_change_defers_no_first_probe_and_none_of_a_refusing_subject() -> None:
     bench = Bench()
     bench.changing = True
-    bench.run(STABLE_AFTER)
-    assert len(bench.sent(bench.one)) == STABLE_AFTER
+    bench.run(4.0)
+    assert [int(at) for at in bench.sent(bench.one)] == [0, 2]
     bench.run(20.0)
     bench.subjects[bench.one].refuses_from = bench.now
     bench.follow(bench.monitor.refused(bench.one, bench.now))

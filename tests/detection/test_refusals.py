@@ -177,3 +177,23 @@ def test_a_refusal_by_a_healthy_subject_defers_the_other_probes_of_the_next_inte
     bench.monitor.refused(bench.one, bench.now)
     bench.run(before + 1.5)
     assert edge.sent_at == pytest.approx(due + delay)
+
+
+@pytest.mark.parametrize(("rtt", "probes"), [(0.19, 4), (0.21, 3), (0.29, 3)])
+def test_a_late_refusal_also_counts_for_the_retries_that_were_due_meanwhile(rtt, probes) -> None:
+    bench = Bench()
+    bench.run(20.0)
+    bench.subjects[bench.one].refuses_from, bench.subjects[bench.one].rtt = bench.now, rtt
+    bench.until_verdict(bench.one)
+    assert len(bench.sent(bench.one, since=20.0)) == probes
+
+
+@pytest.mark.parametrize(("lag", "pause"), [(0.0, 1), (0.07, 3), (0.5, 7)])
+def test_a_busy_observer_seldom_probes_a_subject_that_it_has_reported_for_refusals(lag, pause) -> None:
+    bench = Bench()
+    bench.subjects[bench.one].refuses_from = 0.0
+    bench.until_verdict(bench.one)
+    bench.lag.at = lambda now: lag
+    bench.run(30.0)
+    *_, before, last = bench.sent(bench.one)
+    assert last - before == pytest.approx(pause)

@@ -18,6 +18,8 @@ from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, Go
 
 PROPOSAL_FANOUT = 3
 """The number of subjects to which a member passes a proposal. It only has to reach a fast quorum."""
+LAG_DELAYS = 3
+"""How many delays of a busy member prolong a timeout. A flood would multiply the load of a busy cluster."""
 
 
 class Convergecast:
@@ -143,9 +145,8 @@ class Convergecast:
         return isinstance(entry, Vote) or entry.subject.endpoint not in (self._proposed or ())
 
     def _deadline(self, now: float) -> float:
-        return (
-            now + DIVERSION_TIMEOUT * self._context.settings.fast_round_timeout + self._gossip.lag_delay(now)
-        )
+        timeout = DIVERSION_TIMEOUT * self._context.settings.fast_round_timeout
+        return now + timeout + LAG_DELAYS * self._gossip.lag_delay(now)
 
     def _pass_on(self, cut: Cut, source: Endpoint | None, healthy: list[Endpoint]) -> None:
         """Send a proposal with its alerts. Other alerts stay behind, because they could block its voters."""

@@ -277,7 +277,8 @@ class Epoch:
         if self._context.links.is_worse(subject, now) and now < report.at + self._settings.report_lifetime:
             return
         is_proposed = any(cut.removed or not cut.size for cut in self.agreement.proposals.values())
-        if not is_proposed and not self.detector.is_stable(report.subject):
+        has_expired = report.at == -inf
+        if not is_proposed and (has_expired or not self.detector.is_stable(report.subject)):
             self._stats["reports_withdrawn"] += 1
             self.batch.add(self._own.withdraw(report.subject), now)
             if not self.votes:
@@ -316,6 +317,10 @@ class Epoch:
 
     def on_ack(self, peer: Endpoint, node_id: NodeId, now: float) -> None:
         """A process has answered a probe."""
+        if self._own.standing(peer) and len(silent := self._own.find_all_silent(self._settings.k)) > 1:
+            # this member was cut off; withdrawn one by one, its reports would single out the last subject
+            for subject in silent:
+                self.expire_report(subject, now)
         self._review(peer, now)
         if self._resumption is not None:
             self._resumption.heard(peer)
@@ -325,8 +330,8 @@ class Epoch:
         if member is not None and member.node_id == node_id and self._survey.heard(peer, now):
             self._report_survey(peer, now)
 
-    def on_resumed(self, peer: Endpoint, now: float) -> None:
-        """A new process has resumed as this member, so a report of the earlier one has expired."""
+    def expire_report(self, peer: Endpoint, now: float) -> None:
+        """Withdraw a report that is out of date, such as one of the process before a restart."""
         if (report := self._own.standing(peer)) is not None:
             report.at = -inf
             self._review(peer, now)
@@ -350,7 +355,7 @@ class Epoch:
             # count the answer even if it reports a lost quorum: the peer may have restarted too
             self._quorum_check.heard(peer, now)
         elif self.votes:
-            self._quorum_check.silent.pop(peer, None)
+            self._quorum_check.answered(peer)
         else:
             self._quorum_check.told(peer, now, lost=quorum_lost)
 
@@ -441,7 +446,7 @@ class Epoch:
         if self.detector.is_building:
             self._next_step.due = now + PAUSE
         if cut is not None:
-            self._quorum_check.proposed(now)
+            self._quorum_check.proposed(now, cut)
             self.agreement.propose(cut, now)
 
     def _reinforce(self, now: float) -> Sequence[Member]:

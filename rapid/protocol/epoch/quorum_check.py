@@ -5,15 +5,21 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from math import inf
 
+from rapid.consensus.quorum import classic_quorum
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
+from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.protocol.context import Context
-from rapid.protocol.epoch.random_sync import RandomSync
+from rapid.protocol.epoch.random_sync import SAMPLE, RandomSync
 from rapid.protocol.recovery.roll_call import RollCall
 
 NUMBER_BITS = 60
 """The size of the random number in probes that look for voters that have ended."""
+PATIENCE = 12
+"""The timeouts for which a quorum may be slow. After that it counts as lost, even if its voters answer."""
+OVERLOADED = 0.25
+"""The lag, as a fraction of ``probe_timeout``, at which a member cannot tell silent voters from slow ones."""
 
 
 class QuorumCheck:
@@ -21,8 +27,9 @@ class QuorumCheck:
 
     The check starts with the first classic round, or when most of this member's subjects are silent. The
     quorum is lost when fewer than a third of the sampled voters answer within ``quorum_timeout``, or when
-    this member's proposal is not decided in that time. It is restored when a majority of all voters answers
-    or, if there is a proposal, by a decision. Each ``_..._at`` time is infinite while its timer is off.
+    this member's proposal is not decided in that time and no majority answers probes. An overloaded member
+    waits longer. The quorum is restored when a majority of all voters answers or, if there is a proposal, by
+    a decision. Each ``_..._at`` time is infinite while its timer is off.
 
     After :meth:`await_majority` the quorum is lost from the beginning. Many voters are then probed at once,
     and it is restored as soon as a majority answers.
@@ -41,6 +48,12 @@ class QuorumCheck:
         self._was_leased = False
         """Whether a majority has granted this voter a lease since the last look."""
         self._proposed_at = inf
+        self._configuration, self._me = configuration, context.me
+        self._proposal: Cut | None = None
+        self._answered: set[Endpoint] = set()
+        """The voters that have answered a probe since the proposal, or the last look after it."""
+        self._postponed = 0
+        """The looks at which a slow quorum was given more time."""
         self._look_at = inf
         self._probe_at = inf
         """When to probe the next sample of voters, after :meth:`await_majority`."""
@@ -111,9 +124,9 @@ class QuorumCheck:
             self._look_at = now + self._timeout
             self._reschedule()
 
-    def proposed(self, now: float) -> None:
+    def proposed(self, now: float, cut: Cut | None = None) -> None:
         """Start the timeout within which this member's proposal must be decided."""
-        self._proposed_at = now
+        self._proposed_at, self._proposal = now, cut
         self._look_at = min(self._look_at, now + self._timeout)
         self._reschedule()
 
@@ -170,10 +183,17 @@ class QuorumCheck:
 
     def heard(self, endpoint: Endpoint, now: float) -> None:
         """A message has arrived from this member."""
-        self.silent.pop(endpoint, None)
-        self._sync.heard(endpoint)
+        was_asked = self.silent.pop(endpoint, None) is not None
+        # a non-voter asks few, so late answers count too; but they are too old to restore a quorum
+        self._sync.heard(endpoint, was_asked=was_asked and not (self.lost or self._votes))
         if self.awaits_majority and self._sync.majority:
             self._reached_majority(now)
+
+    def answered(self, voter: Endpoint) -> None:
+        """A member of this epoch has answered a probe of this voter, so the link works both ways."""
+        self.silent.pop(voter, None)
+        if self._proposal is not None and self._configuration.votes(voter):
+            self._answered.add(voter)
 
     def draw(self, detector: CutDetector, now: float) -> Endpoint | None:
         """Draw the voter to exchange state with, if it is time to."""
@@ -210,6 +230,10 @@ class QuorumCheck:
             self._sync.forget()  # draw a fresh sample next time
             return now + self._timeout
         expires = self._proposed_at + self._timeout
+        if not self.lost and self._postponed < PATIENCE and self._is_slow(now, expires):
+            self._postponed += 1
+            self._answered.clear()
+            return now + self._timeout
         if now >= expires:
             self.lost = True
             return inf  # only the decision restores it
@@ -226,6 +250,19 @@ class QuorumCheck:
         elif not self._votes:
             return self._continue_check(now)
         return min(expires, now + self._timeout)
+
+    def _is_slow(self, now: float, expires: float) -> bool:
+        """Return whether a timeout has passed only because this member or the voters are busy."""
+        if now < expires:
+            return self._sync.silence and self._lag.at(now) >= OVERLOADED * self._probe_timeout
+        mine, cut = self._configuration, self._proposal
+        if len(self._answered) + 1 >= classic_quorum(mine.voter_count):
+            return True
+        if cut is None or not cut.size or not mine.all_vote or mine.size <= SAMPLE:
+            return False
+        # among many voters it probes only a sample: its subjects
+        staying = set(mine.subjects(self._me)).difference(removal.endpoint for removal in cut.removed)
+        return len(staying - self._answered) <= 1 < len(self._answered)
 
     def _continue_check(self, now: float) -> float:
         """Return when to look again, now that the voters answer. The check ends when its cause has.

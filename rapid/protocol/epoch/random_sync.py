@@ -18,6 +18,8 @@ from rapid.settings import Settings
 SAMPLE = 16
 """The number of voters in one sample. 13 answers of 16 indicate a majority; fewer voters are counted
 exactly."""
+ASKERS = 10
+"""The members per voter beyond which those without a vote ask less often from the start."""
 
 
 class RandomSync:
@@ -44,6 +46,9 @@ class RandomSync:
         self._longest = max(settings.probe_interval, settings.quorum_timeout / ATTEMPTS_PER_TIMEOUT)
         self._longest_without_quorum = longest_pause(configuration, settings)
         self._votes = configuration.votes(me)
+        if not self._votes:
+            crowding = configuration.size / max(1, self._voters) / ASKERS
+            self._interval = min(self._interval * max(1.0, crowding), self._longest)
         self._repeats = 0
         self._rng = rng
         self._drawn: dict[Endpoint, bool] = {}
@@ -67,9 +72,9 @@ class RandomSync:
     def stop(self) -> None:
         self._repeats, self.due = 0, inf
 
-    def heard(self, endpoint: Endpoint) -> None:
-        """Record a message from this member."""
-        if endpoint in self._drawn:
+    def heard(self, endpoint: Endpoint, *, was_asked: bool = False) -> None:
+        """Record a message from this member. It also counts if that ``was_asked`` in an earlier sample."""
+        if was_asked or endpoint in self._drawn:
             self._drawn[endpoint] = True
             if self._votes:
                 self._repeats = 0

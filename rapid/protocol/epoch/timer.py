@@ -11,7 +11,8 @@ from typing import Protocol
 class Timed(Protocol):
     """Anything that has to be woken at the time ``due``, which is infinite while there is nothing to do."""
 
-    due: float
+    @property
+    def due(self) -> float: ...
 
 
 class Timer:

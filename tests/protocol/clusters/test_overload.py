@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
@@ -10,7 +11,7 @@ from rapid.detection import monitor
 from rapid.protocol.lease import keeper, own_lease
 from rapid.protocol.messages import GossipBatch, Probe
 from rapid.protocol.outputs import Installed
-from rapid.simulation import World
+from rapid.simulation import Processors, World
 
 
 def cluster(size, voters=3):
@@ -98,3 +99,22 @@ def test_the_check_finds_a_keeper_that_queries_all_at_once(monkeypatch) -> None:
     monkeypatch.setattr(keeper, "WINDOW", 10**6)
     monkeypatch.setattr(own_lease, "FEW", 10**6)
     assert crash_among_lease_holders()[0] > 110
+
+
+@pytest.mark.verify
+def test_200_members_on_two_slow_cores_remove_ten_and_keep_their_quorum() -> None:
+    def costs(factor):
+        measured = Processors.measured(cores=2)
+        names = ("received", "sent", "connected", "accepted", "failed", "view", "view_member")
+        return replace(measured, **{name: factor * getattr(measured, name) for name in names})
+
+    world = World(2, processors=costs(0.2), trace_limit=0)
+    members = world.add_members(5) + world.add_members(195, votes=False)
+    world.start()
+    world.expect_agreement(60.0)
+    world.run(8.0)
+    world.set_processors(costs(3))
+    world.run(10.0)
+    world.crash(members[-10:])
+    world.expect_agreement(25.0)
+    assert not world.stats()["QuorumLost"]

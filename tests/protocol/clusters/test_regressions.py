@@ -59,9 +59,8 @@ def test_members_that_were_all_cut_off_for_a_while_stay(size: int, outage: float
     world.expect_agreement(10.0)
     assert view_of(world, world.hosts[0].endpoint).members == members
     assert not any(isinstance(event, Evicted) for life in world.live for _, event in life.events)
-    if size > 3 and outage > 6.0:  # otherwise the reports may be withdrawn before they make a cut
-        afresh = any(seen.cut is not None and not seen.cut.size for seen in world.live[0].views)
-        assert afresh, "nobody began afresh"
+    afresh = any(seen.cut is not None and not seen.cut.size for seen in world.live[0].views)
+    assert afresh or world.stats()["reports_withdrawn"] >= size, "the reports are neither reset nor withdrawn"
 
 
 @pytest.mark.parametrize("rejoin", [False, True])

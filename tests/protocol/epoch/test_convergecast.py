@@ -195,7 +195,7 @@ def test_a_busy_member_gathers_and_waits_longer():
     member = Proband()
     member.context.lag.called(0.9, 1.0)
     member.receive(1.0, alerts=(down(member.others[0]),))
-    assert [at for at, _, _ in member.run(4.0)][:2] == [1.105, 3.8]
+    assert [at for at, _, _ in member.run(6.0)][:2] == [1.105, 5.4]
 
 
 @pytest.mark.parametrize(("proposed", "flooded"), [(None, 3.0), (2.5, 4.5)])

@@ -10,9 +10,9 @@ import pytest
 
 from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
-from rapid.overlay.cut import Cut
+from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint, Member, NodeId
-from rapid.protocol.epoch.quorum_check import QuorumCheck
+from rapid.protocol.epoch.quorum_check import PATIENCE, QuorumCheck
 from rapid.settings import Settings
 from tests.protocol.builders import configuration, new_context
 from tests.protocol.harness import at
@@ -386,3 +386,55 @@ def test_a_voter_without_a_quorum_asks_less_often() -> None:
     checked.run(4 * TIMEOUT)
     (before, _), (last, _) = checked.exchanged[-2:]
     assert last - before > 2 * LAN.probe_interval
+
+
+# -- a quorum that is only slow
+
+
+def timeouts_until_lost(checked, cut, answering):
+    checked.check.proposed(0.0, cut)
+    for timeouts in range(1, 2 * PATIENCE):
+        for voter in answering:
+            checked.check.answered(voter)
+        checked.run(timeouts * TIMEOUT)
+        if checked.check.lost:
+            break
+    return timeouts
+
+
+@pytest.mark.parametrize(("answering", "timeouts"), [(1, 1), (2, PATIENCE + 1)])
+def test_an_undecided_proposal_is_no_lost_quorum_while_a_majority_answers(answering, timeouts) -> None:
+    checked = Checked(5)
+    assert timeouts_until_lost(checked, Cut.of(), checked.others[:answering]) == timeouts
+
+
+def test_answers_count_for_one_timeout() -> None:
+    checked = Checked(3)
+    checked.check.proposed(0.0, Cut.of())
+    checked.check.answered(at(1))
+    checked.run(2 * TIMEOUT - 0.1)
+    assert not checked.check.lost
+    checked.run(2 * TIMEOUT)
+    assert checked.check.lost
+
+
+@pytest.mark.parametrize(
+    ("silent", "resets", "waits"), [(2, False, True), (3, False, False), (0, True, False)]
+)
+def test_among_many_voters_the_subjects_that_stay_stand_for_the_majority(silent, resets, waits) -> None:
+    checked = Checked(60)
+    subjects = list(dict.fromkeys(checked.view.subjects(at(0))))
+    gone = checked.view.member(subjects[0])
+    cut = Cut.of(() if resets else [Removal(gone.endpoint, gone.node_id)])
+    assert (timeouts_until_lost(checked, cut, subjects[silent:]) > 1) is waits
+
+
+@pytest.mark.parametrize(("lag", "lost"), [(0.14, True), (0.15, False)])
+def test_an_overloaded_member_waits_longer_for_silent_voters(lag, lost) -> None:
+    checked = Checked(5, votes=False)
+    checked.lag.at = lambda now: lag
+    checked.check.doubt(0.0)
+    checked.run(PATIENCE * TIMEOUT)
+    assert checked.check.lost is lost
+    checked.run((PATIENCE + 1) * TIMEOUT)
+    assert checked.check.lost
