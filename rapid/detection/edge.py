@@ -20,6 +20,7 @@ class Edge:
     __slots__ = (
         "acked",
         "at",
+        "ended_by",
         "failed_by",
         "misses_allowed",
         "failure_detector",
@@ -67,7 +68,8 @@ class Edge:
         self.passed = False
         """The application's health check for this probe has passed, or there is none."""
         self.replaced = False
-        """Another process answers at the subject's address, so the subject itself has ended."""
+        """The subject has ended: another process answers at its address, or its file lock is free."""
+        self.ended_by = AlertReason.REPLACED
         self.failed_by = AlertReason.UNSTATED
         """The reason of the last failed probe."""
 
@@ -78,7 +80,7 @@ class Edge:
     @property
     def reason(self) -> AlertReason:
         """Why the edge is faulty: the reason of the last failed probe."""
-        return AlertReason.REPLACED if self.replaced else self.failed_by
+        return self.ended_by if self.replaced else self.failed_by
 
     @property
     def missing(self) -> AlertReason:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from heapq import heappop, heappush
 from math import floor, inf
 from random import Random
@@ -275,6 +275,14 @@ class Monitor:
             self._fail(edge, AlertReason.REFUSED, now)
         elif not self._is_reportable(edge, now):
             self.probe_soon(endpoint, now)
+        return self._take_steps()
+
+    def ended(self, node_ids: Container[NodeId]) -> Sequence[Step]:
+        """Handle the proof that these processes have ended, which needs no further probe."""
+        for edge in self.edges.values():
+            if not edge.replaced and edge.subject.node_id in node_ids:
+                edge.replaced, edge.ended_by = True, AlertReason.REFUSED
+                self._steps.append(Faulty(edge))
         return self._take_steps()
 
     def probe_soon(self, endpoint: Endpoint, now: float) -> None:

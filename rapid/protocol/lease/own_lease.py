@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain, zip_longest
 from math import inf
 from random import Random
@@ -12,7 +12,7 @@ from rapid.consensus.quorum import classic_quorum
 from rapid.detection.backoff import backoff
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_2, ClusterId, Endpoint
+from rapid.overlay.member import LEVEL_0_2, ClusterId, Endpoint, NodeId
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.durations import Durations
 from rapid.protocol.messages import Lease, LeaseRequest
@@ -69,6 +69,8 @@ class OwnLease:
         """The duration of a lease on the current version."""
         self._removed_at = inf
         """When this process last learned that a member may have failed."""
+        self.has_stopped: Mapping[NodeId, bool] = {}
+        """Whether a process has provably ended with all its work, so that its removal counts as a leave."""
         self._rng = rng
         self.used: bool = False
         self.until: float = -inf
@@ -117,10 +119,15 @@ class OwnLease:
         if self.used and configuration.size > FEW and configuration.first_voter != self._me:
             wait = FIRST_SPREAD * min(1.0, configuration.size / MANY) * self.duration * self._rng.random()
         self.due = max(now, min(self.due, now + wait)) if self.used else inf
-        if cut is None or not all(removal.left for removal in cut.removed):
+        if cut is None or not all(gone.left or self.has_stopped.get(gone.node_id) for gone in cut.removed):
             self._removed_at = now
         # a longer lease that is announced now may have been a former member's, too
         self.former_until = self._removed_at + at_least(self._durations.longest)
+
+    def forget_former(self, now: float) -> None:
+        """Take the proof that no process of an earlier cluster works."""
+        self._removed_at = self.former_until = -inf
+        self.due = now if self.used else inf
 
     def end(self) -> None:
         """Stop renewing, because this process is no longer a member."""
