@@ -272,7 +272,7 @@ def evicted_process_does_not_reply(plant: pytest.MonkeyPatch) -> None:
 def leaver_ends_at_once(plant: pytest.MonkeyPatch) -> None:
     """A leaver ends before another member knows that it left."""
 
-    def decided(departure: LeaveProcedure, without_me: Configuration, now: float) -> None:
+    def decided(departure: LeaveProcedure, without_me: Configuration, now: float, **needed: bool) -> None:
         departure._agreed_at = without_me.version
         departure.due = now
 

@@ -36,7 +36,7 @@ class Leasing:
 
     def _may_lease(self, now: float) -> bool:
         context = self._context
-        waits = self.departs or self.needs_new_view or context.absence.awaits_gap
+        waits = self.departs or self.needs_new_view or not context.absence.may_hold(now)
         return not waits and now >= context.embargo.until
 
     @property

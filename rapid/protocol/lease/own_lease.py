@@ -267,9 +267,10 @@ class OwnLease:
         self._fastest = min(took, self._fastest * LONGER_WAY)
         queued = min(took, self._took) - self._fastest  # one slow answer may be a pause
         self._rest = min(max(REST_PER_DELAY * queued, FORGET * self._rest), LONGEST_REST * duration)
+        earlier = min(max(took, self._took), EARLIER * duration)
         self._took, self._slowest = took, max(took, FORGET * self._slowest)
         is_keeper = self._me == (self._stand_in or mine.first_voter)
         renew = RENEW_AFTER + (0 if is_keeper else SPREAD * self._rng.uniform(0.3, 0.9))
-        early = until - (1 - renew) * duration - min(self._slowest, EARLIER * duration)
+        early = until - (1 - renew) * duration - earlier
         rested = min(sent + max(self._rest, SHORTEST_REST * duration), until - LAST_CALL * duration)
         self.due = max(now, early, rested)
