@@ -326,6 +326,7 @@ class Membership:
             self._early_lease_messages.append(message)
         else:
             self._context.stats["late_lease"] += 1
+            self.leasing.on_late(message)
 
     # -- messages
 

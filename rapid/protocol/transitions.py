@@ -168,8 +168,7 @@ def enter(
         state.move.attempt.withdraw(now, waits=False)
     epoch = Epoch(context, configuration, now, context.options.alerted)
     if stored is not None:
-        epoch.agreement.restore(stored, now)
-        epoch.await_majority(now)
+        epoch.resume(stored, now)
     parts.state = Membership(context, parts.join_handler, parts.catch_up, epoch, state.leave, state.timer)
     begin_epoch(parts, parts.state, before, None, now, joined=attempt is not None)
 

@@ -7,6 +7,7 @@ from typing import Any
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol import acceptance
 from rapid.protocol.context import ANY_NODE
+from rapid.protocol.epoch.resumption import RESUMED
 from rapid.protocol.join.rejoin_check import former_members
 from rapid.protocol.leave_procedure import announce
 from rapid.protocol.membership import Membership
@@ -56,6 +57,8 @@ def on_probe(parts: Parts, state: Membership, probe: Probe, token: Token, now: f
     if move is None or probe.target != move.member.node_id:
         common.answer_probe(parts, state, probe, token, now)
         compare(parts, state, probe, token, now)
+        if probe.sequence == RESUMED and parts.monitor.resumed(probe.sender, now):
+            state.epoch.expire_report(probe.sender, now)
         return
     # to the members of the other cluster this process is a joiner
     context.outbox.answer(token, probe.sender, ProbeAck(context.me, probe.target, probe.sequence, None, 0, 0))
