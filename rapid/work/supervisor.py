@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Collection, Coroutine
+from collections.abc import AsyncIterator, Collection, Coroutine
 from concurrent.futures import Future
 from itertools import islice
 from math import inf
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from rapid.work.job import Job
 
 STARTS_AT_ONCE = 500
-"""Terms, or hand-offs, that start in one turn of the event loop."""
+"""Terms that start, move or close in one turn of the event loop."""
 
 
 class Supervisor(Generic[Key]):
@@ -315,21 +315,33 @@ class Supervisor(Generic[Key]):
             # no next owner begins before all members have installed the view, so work on until then
             deadline = clock() + GOES_ON * (terms[0].lease.remaining - state.margin)
             await state.changed.until(lambda: state.renewal and state.renewal.installed, deadline)
+        await self._interrupt_in_turns(terms)
         await self._end_at_once(terms)
+
+    async def _interrupt_in_turns(self, terms: list[Term[Key]]) -> None:
+        """Interrupt all batches of terms but the last, one in each turn, so that other tasks run too.
+
+        Those tasks may make the turns long, so this stops when the lease is about to end.
+        """
+        for end in range(STARTS_AT_ONCE, len(terms), STARTS_AT_ONCE):
+            began = clock()
+            for term in terms[end - STARTS_AT_ONCE : end]:
+                term.interrupt()
+            await asyncio.sleep(0)
+            if terms[-1].lease.remaining < self.state.margin + clock() - began:
+                return
 
     async def _end_at_once(self, terms: list[Term[Key]]) -> None:
         await _stop(terms)
-        for term in terms:
+        async for term in _in_turns(terms):
             if term.finish():
                 self._spawn(self._close_when_done(term))
             else:
                 self._close(term)
 
     async def _start_handoffs(self, terms: list[Term[Key]], deadline: float) -> None:
-        for number, term in enumerate(terms, 1):
+        async for term in _in_turns(terms):
             self._spawn(self._hand_off(term, deadline))
-            if number % STARTS_AT_ONCE == 0:
-                await asyncio.sleep(0)
 
     async def _hand_off(self, term: Term[Key], deadline: float) -> None:
         await self._handoff.run(term, deadline)
@@ -464,6 +476,14 @@ class Supervisor(Generic[Key]):
         with self.state.lock:
             if not self._retired.done():
                 self._retired.set_result(None)
+
+
+async def _in_turns(terms: list[Term[Key]]) -> AsyncIterator[Term[Key]]:
+    """Yield the terms, and let the event loop take a turn after each batch."""
+    for number, term in enumerate(terms, 1):
+        yield term
+        if number % STARTS_AT_ONCE == 0:
+            await asyncio.sleep(0)
 
 
 async def _stop(terms: Collection[Term[Any]]) -> None:
