@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from rapid.errors import LeaseLost, NotExecuted, Overloaded, RapidError, StateError, WaitTimeout
-from rapid.locking.table import BUSY
+from rapid.errors import LeaseLost, NotExecuted, Overloaded, RapidError, StateError, WaitTimeout, WireError
+from rapid.locking.wire import BUSY, PARK, Listed, Poll, Report, Stamp, Verdict
 from rapid.log import log
 from rapid.runtime.lease import Lease
 from rapid.transport.mailbox import Mailbox
@@ -31,8 +30,8 @@ if TYPE_CHECKING:
 
 CLAIMS_LIMIT = 10_000
 """The most locks that one block holds and waits for."""
-PARK = 2.0
-"""Seconds after which a poll is answered without news."""
+EXPIRY_PAUSE = 0.1
+"""The fewest seconds between two searches for expired requests, each of which reads all claims."""
 CONFIRMATION_TIMEOUT = 0.5
 """The most seconds that a release waits until other members can take the lock."""
 WARN_AFTER = 5.0
@@ -60,10 +59,12 @@ class HeldLock(Lease):
 class Tenure:
     """The time for which each view of one cluster has this member. A voter may return with its node id."""
 
-    identity: list[str]
+    identity: tuple[str, str] | None
+    """The cluster id and the node id, in hex; None outside a view."""
     session: tuple[float, ...] = (inf,)
     """The lowest session that is answered: the newest one so far, or the first view's version."""
     until: float = -inf
+    """When the last lease of this tenure ends, and with it each lock that was granted in it."""
 
 
 @dataclass(eq=False, slots=True)
@@ -79,7 +80,9 @@ class Claim:
     notify: Callable[[], object]
     number: int = 0
     since: float = 0.0
+    """When it was made or, once it has one, got its verdict."""
     is_sent: bool = False
+    """Whether a report has listed it, so that the grantor must hear of its end."""
     verdict: HeldLock | RapidError | None = None
     must_stop: bool = False
     has_overrun: bool = False
@@ -90,7 +93,13 @@ class Claim:
     def held(self) -> HeldLock | None:
         return self.verdict if isinstance(self.verdict, HeldLock) else None
 
+    @property
+    def deadline(self) -> float:
+        """When the wait for the verdict ends; never once it has come."""
+        return self.since + self.timeout if self.verdict is None else inf
+
     def interrupt(self) -> None:
+        """Tell the holder to stop. The claim stays until its body has ended."""
         self.must_stop = True
         if self.held is not None:
             self.held.stop.set()
@@ -105,13 +114,17 @@ class Claims:
         self._library = Mailbox(loop)
         self._lock = threading.RLock()
         self._number = client.member.environment.random.getrandbits(48)  # unlike an earlier block's
-        self._tenure = Tenure([])
+        self._tenure = Tenure(None)
         self._view: View | None = None
         self._renewal: LeaseRenewed | None = None
         self._lapse: asyncio.TimerHandle | None = None
         self._deadline: asyncio.TimerHandle | None = None
+        self._expiry: asyncio.TimerHandle | None = None
+        self._expiry_at = inf
         self._news: dict[int, Claim] = {}
+        """The claims that have begun or ended since the last report."""
         self._unconfirmed: list[Claim] = []
+        """The ended claims of the last report. The next poll of its session shows that it has arrived."""
         self.all: dict[int, Claim] = {}
         self.polled_at: float = self._clock()
         """When a grantor last reached this block."""
@@ -120,6 +133,12 @@ class Claims:
         """Why the block takes no further claims, once it has begun to end."""
 
     def add(self, claim: Claim) -> None:
+        """Number a claim, and have the grantor told of it.
+
+        Raises:
+            StateError: The block has begun to end.
+            Overloaded: The block has too many claims.
+        """
         with self._lock:
             if self.end:
                 raise StateError(self.end)
@@ -166,13 +185,17 @@ class Claims:
         """Give a lock up, or withdraw the request for it. Return the seconds to wait for the confirmation."""
         # an interrupted holder does not wait
         waits = claim.held and not claim.must_stop and isinstance(sys.exception(), Exception | None)
+        self._withdraw(claim)
+        return CONFIRMATION_TIMEOUT if waits else 0.0
+
+    def _withdraw(self, claim: Claim) -> None:
+        """End a claim, and have the grantor told if it may know the claim. Idempotent."""
         with self._lock:
             if self.all.pop(claim.number, None) and claim.is_sent:
                 self._news[claim.number] = claim
             elif not claim.is_sent:
                 self._news.pop(claim.number, None)
         self._library.post(self.changed.fire)
-        return CONFIRMATION_TIMEOUT if waits else 0.0
 
     # the remaining methods run on the library's thread
 
@@ -196,13 +219,14 @@ class Claims:
         ):
             names = [claim.name for claim in self.list_held()[:5]]
             log.warning("a block of locks waits for its holders", items=names)
+        self._watch_expiry(None)
         self._tenure.session = (inf,)  # ends the grantor's poll
         self.changed.fire()
 
     def follow(self, view: View | None) -> None:
         """Take the next view, or None when this member is in none."""
         me = view and view.member(self._client.member.endpoint)
-        identity = [view.cluster_id, me.node_id.hex()] if view and me else []
+        identity = (view.cluster_id, me.node_id.hex()) if view and me else None
         if identity != self._tenure.identity:
             self._interrupt()
             self._tenure = Tenure(identity, (view.version,) if view and me else (inf,))
@@ -219,9 +243,16 @@ class Claims:
             self._lapse = self._library.loop.call_later(self._time_left(), self._interrupt)
 
     async def answer(self, sender: Endpoint, payload: bytes) -> bytes:
-        """Take the grantor's verdicts. Answer a poll with all claims in a new session, and then with news."""
-        identity, numbers, polls, verdicts = json.loads(payload)
-        tenure, session = self._tenure, tuple(numbers)
+        """Take the grantor's verdicts. Answer a poll with all claims in a new session, and then with news.
+
+        The sender may be a relay, so only the session says which grantor calls.
+        """
+        try:
+            identity, session, polls, verdicts = Poll.decode(payload)
+        except WireError:
+            self._client.member.count("malformed:call")
+            raise NotExecuted("the poll is malformed") from None
+        tenure = self._tenure
         self._check_session(tenure, identity, session)
         if verdicts:
             self._take(verdicts, tenure)
@@ -230,7 +261,7 @@ class Claims:
         self.polled_at = self._clock()
         is_new, tenure.session = session != tenure.session, session
         if is_new:
-            self.changed.fire()
+            self.changed.fire()  # ends a poll of the former session, which must not take the news
         else:
             confirmed, self._unconfirmed = self._unconfirmed, []
             for claim in confirmed:
@@ -238,33 +269,73 @@ class Claims:
                 claim.notify()
             await self.changed.until(lambda: self._news or tenure.session != session, self._clock() + PARK)
             self._check_session(tenure, identity, session)
+        return self._report(is_whole=is_new).encode()
+
+    def _report(self, *, is_whole: bool) -> Report:
+        """Take the news. If the report is lost, the next session lists all claims again."""
         with self._lock:
             news, self._news = self._news.values(), {}
-            gone = [claim for claim in news if claim.number not in self.all]
-            listed = [claim for claim in (self.all.values() if is_new else news) if claim.number in self.all]
+            ended = [claim for claim in news if claim.number not in self.all]
+            listed = [
+                claim for claim in (self.all.values() if is_whole else news) if claim.number in self.all
+            ]
             for claim in listed:
                 claim.is_sent = True
-        self._unconfirmed += gone
-        rows = [(one.number, one.name, one.limit, one.waits, one.held is not None) for one in listed]
-        return json.dumps([is_new, [claim.number for claim in gone], rows]).encode()
+        self._unconfirmed += ended
+        rows = []
+        for claim in listed:
+            rows.append(Listed(claim.number, claim.name, claim.limit, claim.waits, claim.held is not None))
+            if claim.deadline < self._expiry_at:
+                self._watch_expiry(claim.deadline)
+        return Report(is_whole, [claim.number for claim in ended], rows)
 
-    def _check_session(self, tenure: Tenure, identity: list[str], session: tuple[int, ...]) -> None:
+    def _watch_expiry(self, deadline: float | None) -> None:
+        """Set the one timer of all waiters, or stop it. A timer for each would slow every grant down."""
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expiry, self._expiry_at = None, inf
+        if deadline is not None and deadline < inf:
+            seconds = max(deadline - self._clock(), EXPIRY_PAUSE)
+            self._expiry, self._expiry_at = self._library.loop.call_later(seconds, self._expire), deadline
+
+    def _expire(self) -> None:
+        """Withdraw the expired requests. Their own loops may be blocked, while others queue behind them."""
+        now, deadlines = self._clock(), []
+        for claim in self.all.copy().values():
+            if claim.deadline <= now:
+                self._give_up(claim)
+            else:
+                deadlines.append(claim.deadline)
+        self._watch_expiry(min(deadlines, default=None))
+
+    def _give_up(self, claim: Claim) -> None:
+        self._withdraw(claim)
+        claim.notify()  # the waiter's own timer is late after its host has slept
+
+    def _check_session(self, tenure: Tenure, identity: tuple[str, str], session: Stamp) -> None:
+        """Refuse a call that is meant for another tenure, or that a later session has overtaken."""
         if tenure is not self._tenure or identity != tenure.identity or session < tenure.session:
             raise NotExecuted("it has another identity, or follows a later grantor")
 
-    def _take(self, verdicts: list[Any], tenure: Tenure) -> None:
+    def _take(self, verdicts: Sequence[tuple[int, Verdict]], tenure: Tenure) -> None:
+        """Pass verdicts on to the claims that still wait. The grantor hears of the others' end anyway."""
         if self._time_left() <= 0:
             raise NotExecuted("it has no lease")  # the grantor sends them again
-        granted = 0
+        granted, now = 0, self._clock()
         with self._lock:
             for number, verdict in verdicts:
-                if (claim := self.all.get(number)) is not None and claim.verdict is None:
-                    claim.verdict, claim.since = self._read_verdict(claim, verdict, tenure), self._clock()
-                    granted += claim.held is not None
-                    claim.notify()
+                if (claim := self.all.get(number)) is None or claim.verdict is not None:
+                    continue
+                if now >= claim.deadline:  # the timer may come later than the grant
+                    self._give_up(claim)
+                    continue
+                claim.verdict, claim.since = self._read_verdict(claim, verdict, tenure), now
+                granted += claim.held is not None
+                claim.notify()
         self._client.member.count("locks_granted", granted)
 
-    def _read_verdict(self, claim: Claim, verdict: list[int] | str, tenure: Tenure) -> HeldLock | RapidError:
+    def _read_verdict(self, claim: Claim, verdict: Verdict, tenure: Tenure) -> HeldLock | RapidError:
+        """Return the lock of a grant, which lasts as long as this tenure's leases, or a refusal's error."""
         client, number = self._client, claim.number
         if verdict == BUSY:
             return WaitTimeout(f"the lock {claim.name!r} is held, and the timeout is 0")
@@ -276,12 +347,15 @@ class Claims:
             # without the claim, which would make a cycle for the garbage collector
             return tenure.until if number in self.all and not client.closed else -inf
 
+        assert tenure.identity is not None, "the poll has named it"
         return HeldLock(claim.name, LockToken(tenure.identity[0], *verdict), until, client)
 
     def _time_left(self) -> float:
+        """Return the seconds until holders are cancelled, which leaves them a part of the lease to end."""
         return self._tenure.until - END_BEFORE * self._client.durations.held - self._clock()
 
     def _interrupt(self) -> None:
+        """Have all holders stop, because the lease or the tenure ends. Waiters need neither, and stay."""
         lost = [claim for claim in self.list_held() if not claim.must_stop]
         for claim in lost:
             claim.interrupt()

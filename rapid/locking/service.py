@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
@@ -21,8 +20,9 @@ from rapid.runtime.clock import clock
 from rapid.runtime.environment import current
 from rapid.runtime.futures import uncancellable_future
 from rapid.runtime.kept_items import Kept
-from rapid.runtime.lock_survey import PREFIX
 from rapid.runtime.no_loop import require_no_loop
+from rapid.runtime.relay import serve_relay
+from rapid.runtime.survey import LOCKS_PREFIX, serve_lock_survey
 from rapid.views.lock_status import LockStatus
 from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap
 from rapid.views.work_status import SAMPLE, WorkStatus
@@ -46,6 +46,7 @@ class Service:
 
     offer = None
     _is_entered = _has_strays = False
+    _views: Views | None = None
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         self.cluster, self._name = cluster, _check_name(name, 100)
@@ -85,6 +86,7 @@ class Service:
     def hold_on_thread(
         self, name: str, timeout: Duration | None, limit: int, *, optional: bool = False
     ) -> Iterator[HeldLock | None]:
+        """Hold a lock for a ``with`` on a thread. With ``optional``, give None for a lock that is held."""
         require_no_loop()
         changed = threading.Event()
         claim = self.claim(name, timeout, limit, changed.set)
@@ -115,6 +117,7 @@ class Service:
         self.claims.renew(event)
 
     def kept(self) -> Kept:
+        """Return no item: only blocks with an offer are asked."""
         return Kept("", 0, ())
 
     def status(self) -> WorkStatus:
@@ -129,6 +132,9 @@ class Service:
     def polled_at(self) -> float:
         return self.claims.polled_at
 
+    def list_unheard(self) -> list[Endpoint]:
+        return [peer.member.endpoint for peer in self._views.unheard if peer] if self._views else []
+
     def list_locks(self) -> list[LockStatus]:
         now, claims = clock(), self.claims.all.copy().values()
         return [
@@ -141,21 +147,39 @@ class Service:
         self._main.add_done_callback(lambda task: self._end(None if task.cancelled() else task.exception()))
 
     def _end(self, error: BaseException | None) -> None:
+        """Wake whoever enters or exits the block. The library's thread calls this too if it ends first."""
         self._thread.leave(self._end)
         for future in (self._ended, self._started):
             if not future.done():
                 future.set_result(None) if error is None else future.set_exception(error)
         self.claims.stop(_ENDED)
 
+    async def _outwait_predecessor(self) -> bool:
+        """Wait while an earlier block of this name ends, and return whether this one is still wanted.
+
+        A cancelled exit does not wait for its block, and the application may enter the next one at once.
+        """
+        claims = self.claims
+        for block in self.cluster.lease_client.blocks:
+            if isinstance(block, Service) and block.name == self._name and block.claims.end:
+                ended = block._ended
+                ended.add_done_callback(lambda _: claims.changed.fire())
+                await claims.changed.until(lambda: claims.end or ended.done(), inf)  # noqa: B023 - awaited here
+        return not claims.end
+
     async def _run(self) -> None:
+        """Answer the grantor, and stand for that role, until the block ends and its holders have stopped."""
         client, claims = self.cluster.lease_client, self.claims
-        views = Views(client, PREFIX + self._name)
+        views = self._views = Views(client, LOCKS_PREFIX + self._name)
+        if not await self._outwait_predecessor():
+            return
+        serve_relay(client)
         with ExitStack() as stack:
             try:
                 stack.callback(client.member.calls.serve(views.name, claims.answer))
             except StateError:
                 raise StateError(f"this member is already in locks {self._name!r}; share them") from None
-            stack.callback(client.member.calls.serve(f"list:{views.name}", self._list))
+            stack.callback(serve_lock_survey(client.member.calls, self))
             client.register(self)
             stack.callback(client.unregister, self)
             client.acquire(self)
@@ -180,6 +204,7 @@ class Service:
                 await claims.close()
 
     async def _follow(self, changes: Changes, views: Views) -> None:
+        """Pass the views on. Each is released at once, because no view takes a lock from a member of it."""
         with suppress(StateError):  # the member has failed, and has logged why
             async for change in changes:
                 match change:
@@ -190,10 +215,6 @@ class Service:
                     case Evicted() | RejoinFailed() | OtherClusterFound(merging=True):
                         self.claims.follow(None)
         self.claims.stop("the member leaves, or is closed")
-
-    async def _list(self, sender: Endpoint, payload: bytes) -> bytes:
-        rows = [(it.block, it.name, it.limit, it.token, it.seconds) for it in self.list_locks()]
-        return json.dumps(rows).encode()
 
 
 def _check_name(name: object, limit: int) -> str:

@@ -6,10 +6,10 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from rapid.locking.wire import BUSY
+
 WAITERS_LIMIT = 10_000
 """The most claims that wait for one name."""
-BUSY = "busy"
-"""The verdict on a claim that does not wait. A grant is a token; any other text is an overload."""
 
 
 @dataclass(eq=False, slots=True)
@@ -30,6 +30,7 @@ class _Lock:
     queue: OrderedDict[Entry, None] = field(default_factory=OrderedDict)
 
     def has_room(self, entry: Entry) -> bool:
+        """Return whether one more holder respects each limit, so that a writer excludes later readers."""
         return self.holders.total() < min((entry.limit, *self.holders))
 
 
@@ -39,6 +40,7 @@ class Table:
     def __init__(self) -> None:
         self._locks: dict[str, _Lock] = {}
         self._early: dict[Entry, None] = {}
+        """The waiters from before :meth:`open`. Even a try waits: its name may turn out to be free."""
         self._is_open = False
 
     def open(self) -> None:
@@ -48,6 +50,7 @@ class Table:
             self.add(entry)
 
     def add(self, entry: Entry) -> None:
+        """Record a holder whatever the limits, since it holds already. Grant, queue or refuse any other."""
         if not (entry.holds or self._is_open):
             self._early[entry] = None
             return
@@ -63,16 +66,18 @@ class Table:
             self._grant(lock)
 
     def remove(self, entry: Entry) -> None:
+        """Drop a claim, and grant to the waiters that it has kept out."""
         self._early.pop(entry, None)
         if (lock := self._locks.get(entry.name)) is not None:
             if entry.holds:
                 lock.holders -= {entry.limit: 1}
             lock.queue.pop(entry, None)
             self._grant(lock)
-            if not lock.holders:
+            if not lock.holders:  # then nobody waits either
                 del self._locks[entry.name]
 
     def _grant(self, lock: _Lock) -> None:
+        # nobody overtakes the first waiter, or a stream of readers would starve a writer
         while lock.queue and lock.has_room(first := next(iter(lock.queue))):
             del lock.queue[first]
             lock.holders[first.limit] += 1

@@ -65,6 +65,63 @@ async def test_hung_applications_delay_nobody_and_keep_their_locks(network):
     assert holder.holds
 
 
+@pytest.mark.parametrize("released_after", [1.02, 5])
+@virtual
+async def test_a_waiter_whose_loop_is_blocked_gets_no_grant_after_its_timeout(network, released_after):
+    stage = Stage(network)
+    _, a, b = await stage.start(3)
+    async with stage.blocks[a].hold("x"):
+        # the search for the second request pauses after the first
+        expired = [stage.request(b, timeout=0.99), stage.request(b, timeout=1)]
+        await asyncio.sleep(0.01)
+        network.block(b, 60)
+        waiter = stage.request(a)
+        await asyncio.sleep(released_after - 0.01)
+    await stage.granted(waiter, within=0.1)
+    for request in expired:
+        await request.task
+        assert isinstance(request.error, rapid.WaitTimeout)
+    assert b.stats["locks_granted"] == 0
+
+
+@virtual
+async def test_an_expired_writer_whose_loop_is_blocked_keeps_no_reader_out(network):
+    stage = Stage(network)
+    _, a, b = await stage.start(3)
+    await stage.acquire(a, limit=9)
+    stage.request(b, timeout=1)
+    await asyncio.sleep(0.01)
+    network.block(b, 60)
+    await stage.acquire(a, limit=9, within=1.1)
+
+
+@pytest.mark.parametrize("moment", ["entry", "exit"])
+@virtual
+async def test_a_block_can_be_entered_right_after_a_cancellation(network, moment):
+    member, *_ = await network.start(3)
+    cleaning = []
+
+    async def clean_up_slowly(locks):
+        with pytest.raises(rapid.LeaseLost):  # noqa: PT012 - raised at the exit
+            async with locks.hold("x"):
+                cleaning.append(True)
+                try:
+                    await asyncio.Event().wait()
+                finally:
+                    await asyncio.sleep(3)
+                    cleaning.clear()
+
+    with pytest.raises(TimeoutError):  # noqa: PT012 - raised at the entry or the exit
+        async with asyncio.timeout(0 if moment == "entry" else None) as limit, rapid.locks(member) as locks:
+            holder = asyncio.create_task(clean_up_slowly(locks))
+            await network.until(lambda: cleaning)
+            limit.reschedule(asyncio.get_running_loop().time() + 0.1)
+    async with rapid.locks(member) as again, again.hold("x", timeout=10):
+        assert not cleaning
+    if moment == "exit":
+        await holder
+
+
 @virtual
 async def test_a_member_that_leaves_cancels_its_holders_and_frees_their_locks_at_once(network):
     stage = Stage(network)

@@ -9,7 +9,8 @@ import json
 import pytest
 
 import rapid
-from rapid.locking import claims, grantor, table
+from rapid.locking import claims, grantor, route, service, table
+from rapid.runtime import relay
 from rapid.testing import VirtualNetwork
 from rapid.work.guard import Guard
 from rapid.work.supervisor import Supervisor
@@ -268,6 +269,18 @@ async def a_member_without_a_lease_gives_a_request_up(stage, patch):
     await stage.acquire(a, within=0.5)
 
 
+async def a_relay_runs_an_earlier_release(stage, patch):
+    patch.setattr(service, "serve_relay", lambda client: None)
+    first, a, b, *_ = await stage.start(5)
+    holder, waiter = await stage.acquire(b), stage.request(a)
+    stage.network.cut(first, b)
+    await asyncio.sleep(6)
+    stage.check()
+    stage.network.heal()
+    await stage.finish(holder)
+    await stage.granted(waiter)
+
+
 async def waiters_queue_up(stage, patch):
     members = await stage.start(3)
     holds = [await stage.acquire(members[0])]
@@ -353,7 +366,7 @@ def queue_first(self, entry):
 def count_grants_from_one(real):
     def tell(self, peer, number, refusal):
         real(self, peer, number, refusal)
-        peer.verdicts[number][1] = next(vars(self).setdefault("grants", itertools.count(1)))
+        peer.verdicts[number] = self._view.version, next(vars(self).setdefault("grants", itertools.count(1)))
 
     return tell
 
@@ -363,7 +376,13 @@ def keep_unlisted_claims(real):
 
 
 def tell_in_each_poll(real):
-    return lambda self, peer, _, polls: real(self, peer, grantor.BATCH, polls=polls)
+    return lambda self, peer, _, **options: real(self, peer, grantor.BATCH, **options)
+
+
+def take_the_relay_for_the_addressee(real):
+    return lambda calls, through, to, name, payload, seconds: calls.request(
+        through, relay.SERVICE, b"", seconds
+    )
 
 
 async def nothing(*_):
@@ -399,6 +418,8 @@ RULES = {
     "leave": (a_member_leaves_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),
     "resume": (a_release_is_lost, 2, STUCK,
         plant(Grantor, "_apply", keep_unlisted_claims)),
+    "relay": (a_relay_runs_an_earlier_release, 2, TWO,
+        plant(route, "request_through", take_the_relay_for_the_addressee)),
     "order": (waiters_queue_up, 2, STUCK, plant(table.Table, "add", then(queue_first))),
     "room": (limits_differ, 2, TWO,
         plant(table._Lock, "has_room", lambda _: lambda self, entry: self.holders.total() < entry.limit)),
