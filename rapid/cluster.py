@@ -575,9 +575,9 @@ class Cluster(Lifetime):
         timeout: Duration = 2.0,  # noqa: ASYNC109 - as above
     ) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
         """Ask each member in :class:`rapid.locks` what it holds and awaits; as :meth:`survey_work`."""
-        from rapid.runtime.lock_survey import survey
+        from rapid.runtime.survey import survey_locks
 
-        return await survey(self._require_member().calls, self.view, require_seconds("timeout", timeout))
+        return await survey_locks(self._require_member(), self.view, require_seconds("timeout", timeout))
 
     async def schedules(self, timeout: Duration = 2.0) -> tuple[ScheduleStatus, ...]:  # noqa: ASYNC109 - as above
         """Return the status of each schedule that has a record in the cluster, by name.

@@ -96,6 +96,7 @@ COUNTERS: Final[dict[str, str]] = {
     "exclusive_stray_tasks": "Tasks that outlived the exclusive work that created them, and took a step.",
     "locks_granted": "Locks that were granted to this member.",
     "locks_lost": "Held locks whose holders were cancelled because the lease was not renewed.",
+    "locks_relayed": "Times that this grantor lost its link to a member, and went through another one.",
     "locks_refused": "Requests for locks that were refused at a limit.",
     "work_failures": "Exceptions in the functions of singletons and shards, other than handlers.",
     "ticks_started": "Ticks of schedules that this member started, repeated ones included.",
