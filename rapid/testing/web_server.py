@@ -23,8 +23,8 @@ class WebServer(Program):
 
     It is an ASGI application itself, for a client such as ``httpx.ASGITransport``. Each request runs in the
     replica's present process, and no cut link hinders the client. As from a load balancer, the response is
-    503 while the replica is down, and 502 if it dies before its response. An exception of the application
-    reaches the client's code.
+    503 while the replica is down, and 502 if it dies before its response. A stop waits for open requests, and
+    closes WebSockets with 1012. An exception of the application reaches the client's code.
     """
 
     def __init__(self, network: VirtualHosts, address: str, create: Callable[[], Application]) -> None:
@@ -33,7 +33,8 @@ class WebServer(Program):
         self._app: Application | None = None
         self._state: dict[str, Any] = {}
         self._orders: asyncio.Queue[Message] = asyncio.Queue()
-        self._requests: dict[asyncio.Task[None], None] = {}
+        self._requests: dict[asyncio.Task[None], str] = {}
+        """The open requests, with their types."""
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         """Serve one HTTP request or WebSocket."""
@@ -53,13 +54,15 @@ class WebServer(Program):
             await app({**scope, "state": dict(self._state)}, receive, send_on)
 
         request = self._network.spawn(self, serve())
-        self._requests[request] = None
+        self._requests[request], process = scope["type"], self._network._host(self).process
         request.add_done_callback(self._requests.pop)
         await asyncio.wait([request])  # a client that gives up does not cancel the server's work
         if not request.cancelled():
             request.result()
         elif has_begun and scope["type"] == "http":
             raise ConnectionResetError(f"{self._network.name(self)} died during its response")
+        elif scope["type"] == "websocket" and not process.is_dead:
+            await send({"type": "websocket.close", "code": 1012})
         else:
             await _refuse(scope, send, 502)
 
@@ -94,6 +97,9 @@ class WebServer(Program):
             await super()._stop()
             return
         self._app = None
+        for request, kind in self._requests.items():
+            if kind == "websocket":
+                request.cancel()
         if self._requests:
             await asyncio.wait(self._requests)
         self._orders.put_nowait({"type": "lifespan.shutdown"})

@@ -10,7 +10,7 @@ from typing import Annotated
 import anyio.to_thread
 import httpx2
 import pytest
-from fastapi import Depends, FastAPI, Request
+from fastapi import Depends, FastAPI, Request, WebSocket
 
 from rapid.integrations import fastapi
 from rapid.integrations.asgi import ShardMiddleware
@@ -44,6 +44,11 @@ def create_app(member):
     @app.get("/slow")
     async def slow() -> None:
         await asyncio.sleep(5)
+
+    @app.websocket("/chat")
+    async def chat(socket: WebSocket) -> None:
+        await socket.accept()
+        await socket.receive_text()
 
     return app
 
@@ -92,6 +97,19 @@ async def test_a_request_shares_the_fate_of_its_replica(network) -> None:
         assert (await client.get("/own")).status_code == 503
         assert await network.restart(server) is server
         assert (await client.get("/own")).status_code == 200
+
+
+@pytest.mark.parametrize(("end", "code"), [("stop", 1012), ("crash", 1006)])
+@virtual
+async def test_a_websocket_is_closed_when_its_replica_ends(network, end, code) -> None:
+    (server,), up, down = await network.serve(1, create_app), asyncio.Queue(), asyncio.Queue()
+    up.put_nowait({"type": "websocket.connect"})
+    scope = {"type": "websocket", "path": "/chat", "headers": [], "query_string": b""}
+    connection = asyncio.create_task(server(scope, up.get, down.put))
+    assert (await down.get())["type"] == "websocket.accept"
+    await asyncio.wait_for(getattr(network, end)(server), 1)
+    assert await down.get() == {"type": "websocket.close", "code": code}
+    await connection
 
 
 def test_a_failed_start_up_fails_the_run() -> None:
