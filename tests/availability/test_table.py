@@ -40,6 +40,14 @@ async def test_only_harm_to_healthy_members_counts(network) -> None:
     assert found.stays == [pytest.approx(2, abs=0.01)]
 
 
+@virtual
+async def test_the_member_beside_an_isolated_majority_is_not_healthy(network) -> None:
+    a, b, _ = await network.start(3)
+    network.isolate(a, b)
+    await network.until(lambda: a.view.size == 2)
+    assert measure(network, healed=False).evictions == 0
+
+
 @pytest.mark.verify
 def test_the_table_has_the_last_releases(capsys) -> None:
     main(["--seeds", "1", "--releases", "0.2.0", "0.3.0", "--only", "is killed$|owners are idle"])

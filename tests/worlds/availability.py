@@ -24,7 +24,7 @@ class Availability:
     stays: list[float] = field(default_factory=list)
     """For each crashed, isolated or suspended member, the seconds until its removal or the fault's end."""
     evictions: int = 0
-    """Removals of healthy members."""
+    """Removals of healthy members while most members were healthy."""
     interruptions: int = 0
     """Lost leases of healthy owners while most members were healthy."""
     healed: int = 0
@@ -46,29 +46,31 @@ def measure(network, *, healed):
     """Return the figures of a run that has ended."""
     faults = [fault for fault in network.faults if _harms(fault)]
 
-    def find_faulty(at):
+    def is_healthy(name, at, size):
         lasting = (fault for fault in faults if fault.began <= at <= fault.ended + LINGERS)
-        return {network.name(host) for fault in lasting for host in fault.hosts}
+        faulty = {network.name(host) for fault in lasting for host in fault.hosts}
+        # where a majority is isolated, it is the rest that is cut off
+        return name not in faulty and 2 * len(faulty) < size
 
-    removals, sizes, interrupted, interruptions = {}, {}, {}, 0
+    removals, sizes, interrupted, interruptions, evictions = {}, {}, {}, 0, 0
     for entry in network.events:
         if entry.event in ("joined", "view changed"):
-            sizes[entry.who] = entry.fields["size"]
             for host in entry.fields.get("failed", ()):
                 view = entry.fields["cluster_id"], entry.fields["version"]
-                removals.setdefault((network.name(host), view), entry.time)
+                if (name := network.name(host), view) not in removals:
+                    removals[name, view] = entry.time
+                    evictions += is_healthy(name, entry.time, sizes.get(entry.who, 0))
+            sizes[entry.who] = entry.fields["size"]
         elif entry.event in INTERRUPTIONS:
-            faulty = find_faulty(entry.time)
-            is_healthy = entry.who not in faulty and 2 * len(faulty) < sizes.get(entry.who, 0)
             # each block of a member logs the same lapse
-            interruptions += is_healthy and entry.time > interrupted.get(entry.who, -inf) + 0.5
+            is_new = entry.time > interrupted.get(entry.who, -inf) + 0.5
+            interruptions += is_new and is_healthy(entry.who, entry.time, sizes.get(entry.who, 0))
             interrupted[entry.who] = entry.time
     stays = []
     for fault in faults:
         for name in map(network.name, fault.hosts if fault.kind in SILENCING else ()):
             removed = (at for (who, _), at in removals.items() if who == name and at >= fault.began)
             stays.append(min(*removed, fault.ended, network.now) - fault.began)
-    evictions = sum(name not in find_faulty(at) for (name, _), at in removals.items())
     return Availability(stays, evictions, interruptions, int(healed), 1)
 
 
