@@ -33,6 +33,8 @@ class NodeOptions:
     :class:`HealthCheckRequest`, which :meth:`Node.health_checked` answers within the probe's timeout."""
     durable: bool = False
     """Whether to output a :class:`Save` before the messages that depend on it, for :meth:`Node.restore`."""
+    witness_wait: float | None = None
+    """Seconds for which a witness must omit an address, if :meth:`Node.listed` brings its answers."""
     level: int = PROTOCOL_LEVEL
     """The protocol level to speak; a lower one simulates an older version."""
     tick_origin: float | None = None

@@ -151,7 +151,14 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
     return {
         Probe: whole(Probe, me, node_ids, domain.sequences, *position, cluster_name=names, embargo=embargoes),
         ProbeAck: whole(
-            ProbeAck, me, node_ids, domain.sequences, *position, cluster_name=names, embargo=embargoes
+            ProbeAck,
+            me,
+            node_ids,
+            domain.sequences,
+            *position,
+            cluster_name=names,
+            embargo=embargoes,
+            uncleared=st.booleans(),
         ),
         JoinRequest: whole(
             JoinRequest,

@@ -55,12 +55,15 @@ class Absence:
 
     def may_hold(self, now: float) -> bool:
         """Return whether this member may ask for a lease, and take one."""
-        return not self.awaits_gap
+        witness = self._context.witness
+        return not self.awaits_gap and (witness is None or witness.is_listed(now))
 
     def may_grant(self, now: float) -> bool:
         """Return whether this voter has dealt with its last absence."""
         is_absent = self._began is not None or self._context.embargo.is_outranked
         is_waiting = now < max(self._waits_until, self._looks_until)
+        if (witness := self._context.witness) is not None and not witness.is_cleared(now):
+            return False
         return not (is_absent or is_waiting or self.awaits_gap or self.due < inf)
 
     def begin_look(self, now: float) -> None:
@@ -120,8 +123,11 @@ class Absence:
         context, mine = self._context, self._context.configuration
         was_outranked = context.embargo.is_outranked
         context.embargo.wake(now)
-        if was_outranked and not context.embargo.is_outranked and mine is not None and mine.votes(context.me):
-            self.record_gap()
+        if was_outranked and not context.embargo.is_outranked:
+            if context.witness is not None:
+                context.witness.revoke()
+            if mine is not None and mine.votes(context.me):
+                self.record_gap()
         if now < self.due:
             return
         if context.founder is None or self._questions == QUESTIONS:

@@ -83,7 +83,7 @@ class Rivals:
             if self.ranks_higher(theirs):
                 self._restart_embargo(now, theirs.cluster_id, peer)
                 moves = not theirs.quorum_lost and self._may_try(theirs.cluster_id, now)
-            elif context.embargo.recent and not is_known:
+            elif (context.embargo.recent or context.is_uncleared) and not is_known:
                 self._restart_embargo(now)  # the two may have compared their ranks just as one began to work
             elif may_have_worked and not theirs.quorum_lost:
                 self._restart_embargo(now)  # until its leases have ended

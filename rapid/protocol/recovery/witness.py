@@ -1,0 +1,205 @@
+"""The platform as witness: its list of replicas says who may work, and who has ended (docs/ownership.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+from typing import TYPE_CHECKING
+
+from rapid.consensus.quorum import classic_quorum
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import ClusterId, Endpoint, Member, is_durable
+from rapid.protocol.events import VotersDropped
+from rapid.protocol.messages import ProbeAck
+from rapid.protocol.recovery.embargo import tolerated_delay
+from rapid.protocol.recovery.listing import VALIDITY, Listing
+
+if TYPE_CHECKING:
+    from rapid.protocol.context import Context
+
+ASKED_FOR_CLEARANCE = 20
+"""The most peers that a process asks whether they are cleared, while it cannot take a census itself."""
+NUMBER_BITS = 48
+NAMED = 5
+"""The most silent addresses that ``obstacle`` names."""
+
+
+class Witness:
+    """Lets a member grant leases only while it is listed and *cleared*, and finds a cluster that has ended.
+
+    A member is cleared by a *census*, in which every address that is not dropped answers, or by a cleared
+    member of its own cluster. Each answer of the platform begins one round of probes, as long as this process
+    is not cleared or has no quorum.
+    """
+
+    def __init__(self, context: Context, wait: float) -> None:
+        self._context = context
+        self._listing = Listing(context.me, wait)
+        self._is_cleared = False
+        self._vouched: dict[ClusterId, float] = {}
+        """The clusters in which a cleared member has answered, with the time of the question."""
+        self._asked_at = -inf
+        self._questions: dict[int, Endpoint] = {}
+        """The open probes of this round. Their random numbers keep old answers out."""
+        self._answers: dict[Endpoint, ProbeAck] = {}
+        self._silent_since: dict[Endpoint, float] = {}
+        self._refused_at: dict[Endpoint, float] = {}
+        self._quorum_seen_at = -inf
+        self._ended: Configuration | None = None
+
+    def is_listed(self, now: float) -> bool:
+        """Return whether this member may hold a lease."""
+        return self._listing.is_listed(now)
+
+    def is_cleared(self, now: float) -> bool:
+        """Return whether this member may grant leases, and clear others."""
+        context = self._context
+        is_held = context.embargo.is_outranked or context.absence.awaits_gap
+        return self._is_cleared and self.is_listed(now) and not is_held
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the last round has shown that this process' cluster can never agree again."""
+        return self._ended is not None and self._ended is self._context.configuration
+
+    def obstacle(self, now: float) -> str | None:
+        """Return why this member takes no part in exclusive work, as text for people; or None."""
+        listing = self._listing
+        if not self.is_listed(now):
+            return f"the witness has not listed {self._context.me} for {VALIDITY * listing.wait:.0f} s"
+        if self._is_cleared:
+            return None
+        if not listing.is_informed:
+            return (
+                f"the witness has listed this member for less than {listing.wait:g} s; others may still work"
+            )
+        silent = ", ".join(map(str, self._find_unaccounted(now)[:NAMED]))
+        return f"the witness has listed replicas that do not answer: {silent}" if silent else None
+
+    def on_list(self, addresses: Sequence[Endpoint], asked_at: float, now: float) -> None:
+        """Handle an answer of the platform: conclude the last round, and begin the next."""
+        context = self._context
+        if self._listing.record(addresses, asked_at, now):
+            context.stats["witness_lapses"] += self._asked_at > -inf
+            self.revoke()
+            self._answers.clear()
+            self._silent_since.clear()
+        if context.gossip is not None or any(map(_has_quorum, self._answers.values())):
+            self._quorum_seen_at = now
+        self._ended = context.configuration if self._finds_end(now) else None
+        self.ask(now)
+
+    def on_ack(self, ack: ProbeAck, now: float) -> None:
+        """Handle an answer to a probe, after the cluster of its sender was ranked."""
+        if (address := self._questions.pop(ack.sequence, None)) is None:
+            return
+        self._answers[address] = ack
+        self._silent_since.pop(address, None)
+        if ack.size and ack.cluster_id is not None and not ack.uncleared:
+            self._vouched[ack.cluster_id] = self._asked_at
+        self._seek_clearance(now)
+
+    def on_refused(self, address: Endpoint, now: float) -> None:
+        """Record that no process listens at an address, as while a replica starts or crashes."""
+        if address in self._listing.recent:
+            self._refused_at[address] = now
+            self._seek_clearance(now)
+
+    def on_entered(self, before: Configuration | None, now: float) -> None:
+        """Begin in another cluster, or anew after an eviction. ``before`` is the last configuration."""
+        mine = self._context.configuration
+        assert mine is not None, "it has entered a cluster"
+        if before is not None and before.cluster_id != mine.cluster_id:
+            self._report_recovery(before)
+        self._is_cleared = self._is_vouched(mine, now)
+
+    def revoke(self) -> None:
+        """End the clearance, because another cluster may have been cleared meanwhile."""
+        self._is_cleared = False
+        self._vouched.clear()
+        self._questions.clear()
+
+    def ask(self, now: float) -> None:
+        """Begin a round. One begins in each new cluster too, because a census must show it to the others."""
+        context, targets = self._context, self._choose_targets(now)
+        self._asked_at, self._answers = now, {}
+        self._silent_since = {one: self._silent_since.get(one, now) for one in targets}
+        self._refused_at = {one: at for one, at in self._refused_at.items() if one in self._listing.recent}
+        self._vouched = {one: at for one, at in self._vouched.items() if self._is_fresh(at, now)}
+        self._questions = {1 + context.rng.getrandbits(NUMBER_BITS): one for one in targets}
+        for number, address in self._questions.items():
+            context.probe_address(address, number)
+        self._seek_clearance(now)
+
+    def _choose_targets(self, now: float) -> list[Endpoint]:
+        context, listing, mine = self._context, self._listing, self._context.configuration
+        if not self.is_listed(now):
+            return []
+        others = [address for address in listing.recent if address != context.me]
+        if mine is not None and (context.quorum_lost or context.gossip is None):
+            return [one for one in dict.fromkeys((*others, *mine.voters)) if one != context.me]
+        if self._is_cleared and mine is not None:
+            return []
+        if len(others) <= ASKED_FOR_CLEARANCE or (mine is not None and listing.is_informed):
+            return others
+        return context.rng.sample(others, ASKED_FOR_CLEARANCE)
+
+    def _seek_clearance(self, now: float) -> None:
+        context, mine = self._context, self._context.configuration
+        if self._is_cleared or mine is None or context.gossip is None or context.embargo.is_outranked:
+            return
+        if self._is_vouched(mine, now):
+            self._is_cleared = True
+        elif self._is_fresh(self._asked_at, now) and not context.quorum_lost and self._is_complete(now):
+            self._is_cleared = True
+            context.absence.record_gap()  # another cluster may have come and gone
+
+    def _is_vouched(self, mine: Configuration, now: float) -> bool:
+        return self._is_fresh(self._vouched.get(mine.cluster_id, -inf), now)
+
+    def _is_fresh(self, asked_at: float, now: float) -> bool:
+        """Return whether answers are younger than any embargo that has ended since."""
+        return now <= asked_at + tolerated_delay(self._context.settings)
+
+    def _is_complete(self, now: float) -> bool:
+        """Return whether this round has accounted for every process that may hold a lease."""
+        return self._listing.is_informed and self.is_listed(now) and not self._find_unaccounted(now)
+
+    def _find_unaccounted(self, now: float) -> list[Endpoint]:
+        horizon = now - VALIDITY * self._listing.wait  # the transport does not try to connect at each probe
+        silent = (one for one in self._listing.recent if one not in self._answers and one != self._context.me)
+        return [address for address in silent if self._refused_at.get(address, -inf) < horizon]
+
+    def _finds_end(self, now: float) -> bool:
+        context, mine = self._context, self._context.configuration
+        if mine is None or not self._is_complete(now):
+            return False
+        if context.gossip is None:  # it is evicted, and does not know the present voters
+            return now >= self._quorum_seen_at + self._listing.wait
+        if not context.quorum_lost:
+            return False
+        if any(_has_quorum(ack) and ack.cluster_id == mine.cluster_id for ack in self._answers.values()):
+            return False  # only this member is behind
+        ended = sum(self._is_gone(voter, now) for voter in mine.members if voter.votes)
+        return ended > mine.voter_count - classic_quorum(mine.voter_count)
+
+    def _is_gone(self, voter: Member, now: float) -> bool:
+        if is_durable(voter):
+            return False  # it may return with its file
+        if (ack := self._answers.get(voter.endpoint)) is not None:
+            return ack.node_id != voter.node_id
+        is_silent = not self._is_fresh(self._silent_since.get(voter.endpoint, inf), now)
+        return is_silent and voter.endpoint not in self._listing.recent
+
+    def _report_recovery(self, before: Configuration) -> None:
+        """Notify the application if this process has left a cluster because its voters were unlisted."""
+        context, listed = self._context, frozenset(self._listing.addresses)
+        gone = tuple(voter for voter in before.voters if voter not in listed)
+        was_stuck = context.quorum_lost or self._ended is before or 2 * len(gone) >= before.voter_count
+        if gone and was_stuck and not context.lineage.replaced(before.cluster_id):
+            context.stats["witnessed_recoveries"] += 1
+            context.outbox.notify(VotersDropped(str(before.cluster_id), gone))
+
+
+def _has_quorum(ack: ProbeAck) -> bool:
+    return bool(ack.size) and not ack.quorum_lost

@@ -1,0 +1,94 @@
+"""Asks a witness for its list of replicas, again and again."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import NoReturn
+
+from rapid.errors import SettingsError
+from rapid.overlay.member import Endpoint
+from rapid.protocol.recovery.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT, wait_unit
+from rapid.runtime.clock import clock
+from rapid.runtime.seeds import Discovery, SeedProvider
+from rapid.settings import Settings
+
+WITNESS = "the witness"
+NAMED = 5
+"""The most addresses that an error names."""
+
+
+@dataclass(frozen=True)
+class Witnessing:
+    """A provider that lists all replicas; see :func:`rapid.discovery.witness`."""
+
+    provide: SeedProvider
+    wait: float | None = None
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        return await self.provide()
+
+    def choose_wait(self, settings: Settings) -> float:
+        """Return the seconds for which a voter must be unlisted. Raises :class:`SettingsError`."""
+        unit = wait_unit(settings)
+        if self.wait is None:
+            return DEFAULT_WAIT * unit
+        if self.wait < SHORTEST_WAIT * unit:
+            raise SettingsError(
+                "wait",
+                f"{self.wait:g} s is too short for an unlisted member to end its lease; with these settings "
+                f"give at least {SHORTEST_WAIT * unit:g} s",
+            )
+        return self.wait
+
+
+class WitnessedDiscovery(Discovery):
+    """Gives the node every answer of a witness, and as seeds the last one that had this member.
+
+    So a process joins only once it is listed, and never gets work that it may not do.
+    """
+
+    def __init__(
+        self, witness: Witnessing, wait: float, timeout: float, stats: Counter[str], *, as_written: bool
+    ) -> None:
+        super().__init__(witness.provide, timeout, stats, as_written=as_written)
+        self._interval = wait / LOOKUPS
+        self._listed: list[Endpoint] = []
+        self._problem: str | None = None
+        self._has_answered = asyncio.Event()
+        self._asking: asyncio.Task[NoReturn] | None = None
+
+    def start(self, me: Endpoint, on_list: Callable[[Sequence[Endpoint], float], None]) -> None:
+        """Call ``on_list(addresses, asked_at)`` after each look-up, until :meth:`close`."""
+        self._asking = asyncio.get_running_loop().create_task(self._keep_asking(me, on_list))
+
+    async def addresses(self, me: Endpoint) -> list[Endpoint]:
+        await self._has_answered.wait()
+        return self._listed
+
+    def seed_errors(self) -> dict[str, str]:
+        return super().seed_errors() or ({} if self._problem is None else {WITNESS: self._problem})
+
+    def close(self) -> None:
+        if self._asking is not None:
+            self._asking.cancel()
+        super().close()
+
+    async def _keep_asking(
+        self, me: Endpoint, on_list: Callable[[Sequence[Endpoint], float], None]
+    ) -> NoReturn:
+        while True:
+            asked_at = clock()
+            found = sorted(await super().addresses(me))  # all replicas must agree on the first seed
+            if super().seed_errors():
+                found = []  # they come from an earlier answer
+            if me in found:
+                self._listed, self._problem = found, None
+            else:
+                some = ", ".join(map(str, found[:NAMED])) + ", ..." * (len(found) > NAMED)
+                self._problem = f"it lists {some}, but not this member's address {me}"
+            on_list(found, asked_at)
+            self._has_answered.set()
+            await asyncio.sleep(asked_at + self._interval - clock())
