@@ -57,6 +57,8 @@ COUNTERS: Final[dict[str, str]] = {
     "seeds_probed": "Probes of seeds outside the view, which look for restarted seeds and other clusters.",
     "other_clusters_found": "Other clusters that the application was notified of.",
     "clusters_replaced": "New clusters that this member has formed after most voters had ended.",
+    "witnessed_recoveries": "New clusters that this member has entered after its witness dropped voters.",
+    "witness_lapses": "Times that the witness listed this member again after it had to stop exclusive work.",
     "outranked": "Times that this cluster stopped its exclusive work because another one outranks it.",
     "stand_ins_declined": "Lease requests that this non-voter ignored while it awaited its own lease.",
     "suspensions": "Times that this process stood still for more than a lease, and paused its grants.",

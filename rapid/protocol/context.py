@@ -28,6 +28,7 @@ from rapid.protocol.recovery.absence import Absence
 from rapid.protocol.recovery.embargo import Embargo
 from rapid.protocol.recovery.lineage import Lineage
 from rapid.protocol.recovery.ranking import ClusterSummary
+from rapid.protocol.recovery.witness import Witness
 from rapid.settings import Settings
 
 ANY_NODE = NodeId(bytes(NodeId.SIZE))
@@ -87,6 +88,9 @@ class Context:
         self.lease: OwnLease = OwnLease(me, settings.lease, rng)
         self.writes: OwnWrites = OwnWrites()
         self.absence: Absence = Absence(self)
+        self.witness: Witness | None = (
+            None if options.witness_wait is None else Witness(self, options.witness_wait)
+        )
         self._known_peers = KnownPeers()
 
     @property
@@ -109,6 +113,11 @@ class Context:
         """Whether this is a voter whose state file names a durable cluster. It never founds another."""
         mine, votes = self.configuration, self.preferred.votes or self.member.votes
         return self.options.durable and votes and mine is not None and mine.is_durable
+
+    @property
+    def is_uncleared(self) -> bool:
+        """Whether this process has a witness, which keeps it from granting leases."""
+        return self.witness is not None and not self.witness.is_cleared(self.now)
 
     def draw_node_id(self) -> NodeId:
         return NodeId.draw(self.rng, self.options.level, durable=self.options.durable)

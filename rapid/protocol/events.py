@@ -101,6 +101,21 @@ class OtherClusterFound:
     The next change is a :class:`rapid.ViewGap` with the first view there."""
 
 
+@public_value
+@dataclass(frozen=True, slots=True)
+class VotersDropped:
+    """This member continues in a new cluster, because its witness no longer lists voters of the old one.
+
+    Only reported with :func:`rapid.discovery.witness`. The next change is a :class:`rapid.ViewGap` with the
+    first view of the new cluster, which has neither the state of shards nor the records of schedules.
+    """
+
+    cluster_id: str
+    """The old cluster, in hex."""
+    voters: tuple[Endpoint, ...]
+    """Its voters that are no longer listed."""
+
+
 class Outranked(NamedTuple):
     """For the status: the cluster grants no lease because ``rival`` outranks it. With None, that is over.
 

@@ -134,7 +134,9 @@ class Membership:
     @property
     def has_ended(self) -> bool:
         """Whether this cluster can never agree again. With a state file, only an operator says so."""
-        return self.epoch.cluster_ended and not self._context.remembers
+        context = self._context
+        is_witnessed = context.witness is not None and context.witness.has_ended and context.quorum_lost
+        return (self.epoch.cluster_ended or is_witnessed) and not context.remembers
 
     @property
     def reason(self) -> str:

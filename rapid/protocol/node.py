@@ -27,7 +27,7 @@ from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.join.rejoin_check import rejoin_targets
 from rapid.protocol.membership import Membership
-from rapid.protocol.messages import ConfigurationRequest, Header, Message, Named, Probe, header_of
+from rapid.protocol.messages import ConfigurationRequest, Header, Message, Named, Probe, ProbeAck, header_of
 from rapid.protocol.options import NodeOptions
 from rapid.protocol.outputs import ForceNewClusterRejected, Output
 from rapid.protocol.parts import Parts
@@ -40,6 +40,7 @@ from rapid.protocol.transitions import (
     force,
     found,
     leave,
+    on_cluster_ended,
     restore,
     settle,
     start_join,
@@ -207,6 +208,23 @@ class Node:
             state.attempt.former.record_ended(node_ids)
         settle(self._parts, now)
 
+    def listed(self, addresses: Sequence[Endpoint], asked_at: float, now: float) -> None:
+        """Take the witness' answer to a look-up that began at ``asked_at``; an empty one if it has failed."""
+        self._advance(now)
+        witness, state = self._context.witness, self._parts.state
+        if witness is None:
+            raise StateError(f"{self._context.me} has no witness: give it the option witness_wait")
+        if isinstance(state, New | Joining | Membership | Rejoining):
+            witness.on_list(addresses, asked_at, now)
+            if isinstance(state, Rejoining) and witness.has_ended:
+                on_cluster_ended(self._parts, state, now)
+            settle(self._parts, now)
+
+    def witness_obstacle(self, now: float) -> str | None:
+        """Return why the witness keeps this member from exclusive work, or None."""
+        witness = self._context.witness
+        return None if witness is None else witness.obstacle(now)
+
     def leave(self, now: float) -> None:
         """Ask the cluster to agree on the removal of this member; :class:`Left` has the outcome.
 
@@ -347,6 +365,8 @@ class Node:
             on_refused(self._parts, message, reason, now)
         elif (handler := STEPS[type(state)].handlers.get(type(message))) is not None:
             handler(self._parts, state, message, reply_to, now)
+        if self._context.witness is not None and type(message) is ProbeAck:
+            self._context.witness.on_ack(message, now)
         settle(self._parts, now)
 
     def refusal(self, header: Header) -> str | None:
@@ -374,6 +394,8 @@ class Node:
         if refused:
             self._follow_monitor(self._parts.monitor.refused(endpoint, now), now)
             self._parts.join_handler.refused(endpoint)
+            if self._context.witness is not None:
+                self._context.witness.on_refused(endpoint, now)
         settle(self._parts, now)
 
     def health_checked(

@@ -15,6 +15,7 @@ from rapid.protocol.events import OtherClusterFound as OtherClusterFound
 from rapid.protocol.events import Outranked as Outranked
 from rapid.protocol.events import QuorumLost as QuorumLost
 from rapid.protocol.events import QuorumRestored as QuorumRestored
+from rapid.protocol.events import VotersDropped as VotersDropped
 from rapid.protocol.events import VotersMissing as VotersMissing
 from rapid.protocol.messages import Message
 
@@ -129,6 +130,7 @@ Event = (
     Installed
     | Seated
     | Outranked
+    | VotersDropped
     | VotersMissing
     | NetworkQuality
     | LeaseRenewed

@@ -170,7 +170,11 @@ def enter(
     if stored is not None:
         epoch.resume(stored, now)
     parts.state = Membership(context, parts.join_handler, parts.catch_up, epoch, state.leave, state.timer)
+    if context.witness is not None:
+        context.witness.on_entered(before, now)
     begin_epoch(parts, parts.state, before, None, now, joined=attempt is not None)
+    if context.witness is not None:
+        context.witness.ask(now)
 
 
 # -- from one configuration to the next
@@ -352,7 +356,7 @@ def fail_move(parts: Parts, state: Membership, reason: str, now: float) -> None:
     parts.context.outbox.notify(MergeFailed(move.contact, move.target.cluster_id, reason))
 
 
-def on_cluster_ended(parts: Parts, state: Membership, now: float) -> None:
+def on_cluster_ended(parts: Parts, state: Membership | Rejoining, now: float) -> None:
     """Prepare for the next cluster, since this one has lost most of its voters for good.
 
     The first seed founds it, as when all processes start. The others move there.
@@ -361,10 +365,11 @@ def on_cluster_ended(parts: Parts, state: Membership, now: float) -> None:
     parts.rivals.unsettle(now)
     if context.founder != context.me or parts.cluster_id is not None or not context.member.votes:
         return
-    if state.departs or now < context.lease.until:
+    if state.leave is not None or state.move is not None or now < context.lease.until:
         return
+    assert context.configuration is not None, "it was a member"
     context.stats["clusters_replaced"] += 1
-    parts.rivals.back_off(state.configuration.cluster_id, now)
+    parts.rivals.back_off(context.configuration.cluster_id, now)
     stop(parts, now)
     context.renew()
     context.wanted = None  # it may have asked for the end of its vote, but the only member has to vote

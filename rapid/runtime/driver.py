@@ -34,6 +34,7 @@ from rapid.runtime.futures import uncancellable_future
 from rapid.runtime.inbox import Inbox, Received
 from rapid.runtime.options import Options
 from rapid.runtime.seeds import Directory, Discovery, lookup_timeout
+from rapid.runtime.witness import WitnessedDiscovery, Witnessing
 from rapid.transport.transport import Transport
 
 if TYPE_CHECKING:
@@ -77,17 +78,14 @@ class Driver:
         seeds = options.seeds
         if isinstance(seeds, Directory):
             seeds = self._registration = seeds.open(options.cluster_name)
-        self._discovery = (
-            Discovery(
-                seeds,
-                lookup_timeout(options.settings),
-                self._counts,
-                # a certificate contains the name that was dialled, and not the addresses behind it
-                as_written=options.tls is not None and options.tls.server_name is None,
-            )
-            if seeds is not None
-            else None
-        )
+        # a certificate contains the name that was dialled, and not the addresses behind it
+        as_written = options.tls is not None and options.tls.server_name is None
+        timeout, wait = lookup_timeout(options.settings), options.witness_wait
+        self._discovery: Discovery | None = None
+        if isinstance(seeds, Witnessing) and wait is not None:
+            self._discovery = WitnessedDiscovery(seeds, wait, timeout, self._counts, as_written=as_written)
+        elif seeds is not None:
+            self._discovery = Discovery(seeds, timeout, self._counts, as_written=as_written)
         self._discovering: asyncio.Task[None] | None = None
         self._known_as: Endpoint | None = None
         self._seeds: Sequence[Endpoint] = ()
@@ -295,6 +293,12 @@ class Driver:
         self._has_begun = True
         if self._core is not None:
             self._register(self._core)
+        if isinstance(self._discovery, WitnessedDiscovery) and not self.is_stopping:
+            assert self._known_as is not None, "join() comes after start() has bound the port"
+            self._discovery.start(self._known_as, self._on_list)
+
+    def _on_list(self, addresses: Sequence[Endpoint], asked_at: float) -> None:
+        self._turn(lambda core, now: core.listed(addresses, asked_at, now))
 
     def _register(self, core: Core) -> None:
         """Bring this member's entry in the directory up to date."""

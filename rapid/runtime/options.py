@@ -13,6 +13,7 @@ from rapid.errors import MetadataError, SettingsError
 from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS
 from rapid.protocol.lease.offers import OFFERS
 from rapid.protocol.options import NodeOptions
+from rapid.runtime.witness import Witnessing
 from rapid.settings import Settings
 
 if TYPE_CHECKING:
@@ -65,6 +66,19 @@ class Options(NodeOptions):
         object.__setattr__(self, "durable", self.state is not None)
         if self.seeds is None:
             self._require_no_others()
+        elif isinstance(self.seeds, Witnessing):
+            self._require_replaceable()
+            object.__setattr__(self, "witness_wait", self.seeds.choose_wait(self.settings))
+
+    def _require_replaceable(self) -> None:
+        """Reject options that keep a member from continuing in a new cluster."""
+        for name, given in (("state", self.state), ("cluster_id", self.cluster_id)):
+            if given is not None:
+                raise SettingsError(
+                    name,
+                    f"it binds this member to one cluster, and a witness replaces a cluster that has lost "
+                    f"its voters; omit {name}, or give the seeds without discovery.witness()",
+                )
 
     def _require_no_others(self) -> None:
         """Reject options that need seeds: a process without seeds starts a cluster at once."""

@@ -36,9 +36,8 @@ Handler = Callable[[Parts, Any, Any, Token, float], None]
 
 def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: float) -> None:
     context = parts.context
-    context.outbox.answer(
-        token, probe.sender, ProbeAck(context.me, context.node_id, probe.sequence, *context.position())
-    )
+    ack = ProbeAck(context.me, context.node_id, probe.sequence, *context.position(), context.is_uncleared)
+    context.outbox.answer(token, probe.sender, ack)
 
 
 def turn_away(
