@@ -62,6 +62,7 @@ COUNTERS: Final[dict[str, str]] = {
     "outranked": "Times that this cluster stopped its exclusive work because another one outranks it.",
     "stand_ins_declined": "Lease requests that this non-voter ignored while it awaited its own lease.",
     "suspensions": "Times that this process stood still for more than a lease, and paused its grants.",
+    "embargoes_lifted": "Clusters founded here that worked at once, being their directory's only one.",
     "merges_started": "Attempts to join another cluster while this member stays in its own.",
     "merges_failed": "Attempts to join another cluster that failed.",
     "merges": "Moves of this member to another cluster.",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from math import inf
 from random import Random
 
@@ -194,16 +194,19 @@ class Node:
             last_members = state.last_members if isinstance(state, Rejoining) else ()
             state.attempt.discovered(rejoin_targets(context, last_members))
 
-    def ended(self, node_ids: Container[NodeId], now: float) -> None:
+    def ended(self, node_ids: Mapping[NodeId, bool], now: float) -> None:
         """Take the proof that these processes have ended, and that none goes on under their node ids.
 
         When the other voters can never agree again, the first seed founds a new cluster. The proof counts for
-        the present configuration or attempt to join, so repeat it with each :meth:`discovered`.
+        the present configuration or attempt to join, so repeat it with each :meth:`discovered`. The values
+        say whether a process's work has ended too, so that nobody needs to wait for its lease.
         """
         self._advance(now)
         state = self._parts.state
+        self._context.lease.has_stopped = node_ids
         if isinstance(state, Membership):
             state.epoch.on_ended(node_ids)
+            state.follow(self._parts.monitor.ended(node_ids), now)
         elif state.attempt is not None and state.attempt.former is not None:
             state.attempt.former.record_ended(node_ids)
         settle(self._parts, now)
@@ -224,6 +227,22 @@ class Node:
         """Return why the witness keeps this member from exclusive work, or None."""
         witness = self._context.witness
         return None if witness is None else witness.obstacle(now)
+
+    def rule_out_rivals(self, is_only: Callable[[ClusterId], bool], now: float) -> None:
+        """Stop waiting for other clusters, if ``is_only`` proves that none has a process.
+
+        That ends the look of an idle cluster, and the embargo of a founder that is still alone.
+        """
+        self._advance(now)
+        context, mine = self._context, self._context.configuration
+        is_founder = mine is not None and mine.version == 1 and context.embargo.is_first
+        if mine is not None and (is_founder or context.absence.is_looking(now)) and is_only(mine.cluster_id):
+            context.absence.end_look()
+            if is_founder:
+                context.stats["embargoes_lifted"] += 1
+                context.embargo.lift()
+                context.lease.forget_former(now)
+        settle(self._parts, now)
 
     def leave(self, now: float) -> None:
         """Ask the cluster to agree on the removal of this member; :class:`Left` has the outcome.

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cache
 from ipaddress import ip_address
@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from rapid.errors import BindError, EndpointError
 from rapid.log import log
 from rapid.overlay.bounded import BoundedDict
-from rapid.overlay.member import Endpoint, NodeId
+from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.runtime.clock import wall_clock_ns
 from rapid.runtime.environment import environment
 
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from rapid.views.view import View
 
 SUFFIX = ".member"
+FORMAT = 2
+"""The version of a member's file. From 2 on, it says whether work may outlive the lock."""
 KEPT_DEAD = 60.0
 """Seconds since its last change for which the file of an ended member stays, so that the others open it."""
 ENDED_LIMIT = 4096
@@ -113,7 +115,7 @@ class _Files:
 
     def _prepare(self, **fields: object) -> None:
         self._name = f"{wall_clock_ns():020d}-{environment().random.getrandbits(32):08x}{self._suffix}"
-        self._lines = _line(cluster_name=self._cluster_name, machine=_machine(), **fields)
+        self._lines = _line(cluster_name=self._cluster_name, machine=find_machine(), **fields)
 
     def _ours(self) -> list[_Entry]:
         """Return the living files of this cluster, the oldest first."""
@@ -198,8 +200,11 @@ class Registration(_Files):
 
     def __init__(self, path: Path, cluster_name: str | None, *, only_sends: bool = False) -> None:
         super().__init__(path, cluster_name, SUFFIX)
-        self.ended = BoundedDict[NodeId, None](ENDED_LIMIT)
-        """The node ids of members that have ended for good, as of the last look-up."""
+        self.ended = BoundedDict[NodeId, bool](ENDED_LIMIT)
+        """The node ids of members that have ended for good, as of the last look-up, and whether their work
+        has ended with them."""
+        self._has_doubtful_end = False
+        """Whether a member has ended whose file proves nothing: an older one, or one of another machine."""
         self.is_settled: Callable[[], bool] = lambda: False
         """Returns whether the member must look for no other cluster than the one that it is in."""
         self._only_sends = only_sends
@@ -211,7 +216,7 @@ class Registration(_Files):
     def register(self, me: Endpoint) -> None:
         """Create this member's file. Raises :class:`BindError`."""
         self._me = [me]
-        self._prepare(endpoint=str(me), network=_network(), beats=True)
+        self._prepare(format=FORMAT, endpoint=str(me), network=_network(), beats=True)
         try:
             self._note_ends()
             self._require_one_network(me)
@@ -228,10 +233,33 @@ class Registration(_Files):
         is_seed &= not self._only_sends
         if (node_ids, is_seed) != (self._node_ids, self._is_seed) and self._locks:
             self._node_ids, self._is_seed = node_ids, is_seed
-            line = _line(node_ids=[str(node_id) for node_id in node_ids], seed=is_seed)
-            self._lines += line
-            for descriptor in self._locks:
-                os.write(descriptor, line)
+            self.state(node_ids=[str(node_id) for node_id in node_ids], seed=is_seed)
+
+    def state(self, **fields: object) -> None:
+        """Add a line to this member's file."""
+        self._lines += (line := _line(**fields))
+        for descriptor in tuple(self._locks):
+            os.write(descriptor, line)
+
+    def knows(self, members: Iterable[Member]) -> Iterator[bool]:
+        """Yield for each member whether it has or had a file here."""
+        endpoints = None
+        for member in members:
+            if endpoints is None:
+                self._note_ends()
+                endpoints = {entry.fields.get("endpoint") for entry in self._ours()}
+            yield str(member.endpoint) in endpoints or member.node_id in self.ended
+
+    def has_stopped_work(self, node_id: NodeId) -> bool:
+        """Return whether a process has ended, and all its work with it."""
+        if node_id not in self.ended:
+            self._note_ends()
+        return self.ended.get(node_id, False)
+
+    def are_all_shown(self) -> bool:
+        """Return whether each process that was seen here shows its cluster by a lock, once it has one."""
+        self._note_ends()
+        return not (self._has_doubtful_end or self._unreadable) and all(map(_is_provable, self._ours()))
 
     async def __call__(self) -> list[Endpoint]:
         """Return the living voters, the oldest first, and the suspended ones last."""
@@ -270,17 +298,19 @@ class Registration(_Files):
 
     def _note_ends(self) -> None:
         for entry in self._scan():
+            if entry.fields.get("cluster_name") == self._cluster_name:
+                self._has_doubtful_end |= not _is_provable(entry)
             # a network file system also frees the lock of a machine that is only cut off
-            if entry.fields.get("machine") == _machine():
+            if entry.fields.get("machine") == find_machine():
                 for node_id in entry.node_ids:
-                    self.ended[node_id] = None
+                    self.ended[node_id] = _is_provable(entry) and not entry.fields.get("outlives")
 
     def _require_one_network(self, me: Endpoint) -> None:
         """Refuse to wait for seeds that no attempt can reach: each network namespace has its own loopback."""
         for entry in self._ours():
             theirs, seed = entry.fields.get("network"), entry.seed()
             is_apart = (
-                theirs and _network() not in (None, theirs) and entry.fields.get("machine") == _machine()
+                theirs and _network() not in (None, theirs) and entry.fields.get("machine") == find_machine()
             )
             if seed is not None and is_apart and (_is_loopback(seed) or _is_loopback(me)):
                 raise BindError(
@@ -313,6 +343,12 @@ class Claim(_Files):
             self._close_entries()
 
 
+def _is_provable(entry: _Entry) -> bool:
+    fields = entry.fields
+    is_here = fields.get("machine") == find_machine()
+    return is_here and isinstance(fields.get("format"), int) and fields.get("is_shown", True) is True
+
+
 def _is_loopback(endpoint: Endpoint) -> bool:
     try:
         return ip_address(endpoint.host).is_loopback
@@ -333,7 +369,7 @@ def _line(**fields: object) -> bytes:
 
 
 @cache
-def _machine() -> str:
+def find_machine() -> str:
     """Return the identity of the running kernel, which its containers share."""
     try:
         return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()

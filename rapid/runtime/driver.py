@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from rapid.errors import StateError, StateFileError
 from rapid.log import log
-from rapid.overlay.member import ClusterId, Endpoint, Member
+from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import Header, Message
 from rapid.protocol.outputs import (
@@ -19,6 +19,7 @@ from rapid.protocol.outputs import (
     Event,
     HealthCheckRequest,
     Installed,
+    LeaseRenewed,
     Notify,
     Output,
     Rejected,
@@ -39,6 +40,7 @@ from rapid.transport.transport import Transport
 
 if TYPE_CHECKING:
     from rapid.runtime.directory import Registration
+    from rapid.runtime.directory_proofs import DirectoryProofs
     from rapid.runtime.health_checks import HealthChecks
     from rapid.runtime.state_file import StateFile
 
@@ -73,11 +75,18 @@ class Driver:
         self._options = options
         self._counts: Counter[str] = Counter()
         self._registration: Registration | None = None
+        self._proofs: DirectoryProofs | None = None
+        self._uses_lease = False
         self._has_begun = False
         """Whether :meth:`join` was called. Until then this process is no seed: it would found no cluster."""
         seeds = options.seeds
         if isinstance(seeds, Directory):
-            seeds = self._registration = seeds.open(options.cluster_name)
+            self._registration = seeds.open(options.cluster_name)
+            if not seeds.only_sends:
+                from rapid.runtime.directory_proofs import DirectoryProofs
+
+                self._proofs = DirectoryProofs(self._registration, seeds.path, options.cluster_name)
+            seeds = self._registration
         # a certificate contains the name that was dialled, and not the addresses behind it
         as_written = options.tls is not None and options.tls.server_name is None
         timeout, wait = lookup_timeout(options.settings), options.witness_wait
@@ -148,7 +157,17 @@ class Driver:
 
     def use_lease(self, used: bool) -> None:
         """Make the node keep a lease, or no longer. Only on the driver's thread."""
+        self._uses_lease = used
         self._turn(lambda core, now: core.use_lease(used, now))
+
+    def share_deadline(self) -> None:
+        """Record that another process may work until this member's lease ends. Thread-safe."""
+        if self._proofs is not None:
+            self._proofs.share_deadline()
+
+    def has_stopped_work(self, node_id: NodeId) -> bool:
+        """Return whether a member has provably ended with all its work. Only on the driver's thread."""
+        return self._registration is not None and self._registration.has_stopped_work(node_id)
 
     def release(self, cluster_id: str, version: int) -> None:
         """Pass a release of the application on to the node. Only on the driver's thread."""
@@ -238,7 +257,9 @@ class Driver:
         if self._finished.done():
             return
         try:
-            if self._registration is not None:
+            if self._proofs is not None:
+                self._proofs.close(works_on=self._uses_lease and not self.environment.is_dead)
+            elif self._registration is not None:
                 self._registration.close()
             if self._state_file is not None:
                 self._state_file.close()
@@ -375,6 +396,8 @@ class Driver:
         self._turn(lambda core, now: then(core, seeds, now))
         if self._registration is not None and (ended := self._registration.ended):
             self._turn(lambda core, now: core.ended(ended, now))
+        if (proofs := self._proofs) is not None:
+            self._turn(lambda core, now: core.rule_out_rivals(proofs.is_only_cluster, now))
 
     def _turn(self, step: Callable[[Core, float], None]) -> None:
         """Pass one input to the node, then carry out all its outputs."""
@@ -411,9 +434,13 @@ class Driver:
             case Notify(event):
                 if isinstance(event, Installed):
                     self._transport.release_seeds()
+                    if self._proofs is not None:
+                        self._proofs.follow(event)
                     self._check_directory()
                     if self._checks is not None:
                         self._checks.forget_removed(event.configuration)
+                elif isinstance(event, LeaseRenewed) and self._proofs is not None:
+                    self._proofs.leased_until = max(self._proofs.leased_until, event.until)
                 self._happened(event)
             case Save(state):
                 assert self._state_file is not None, "the node saves its state only when there is a file"

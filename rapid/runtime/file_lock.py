@@ -1,4 +1,4 @@
-"""Locks a whole file with a lock that belongs to one open file description.
+"""Locks a file, or bytes of a folder, with a lock that belongs to one open file description.
 
 SQLite uses POSIX locks, which a process loses when any part of it closes the file, for instance after copying
 it for a backup. Linux's open file description locks have no such flaw, and they exclude POSIX locks too.
@@ -12,6 +12,8 @@ import struct
 import sys
 from pathlib import Path
 
+_FLOCK = struct.Struct("hhqqi0q")
+"""``struct flock``: type, whence, start, length and pid."""
 _held: set[int] = set()
 """The descriptors of this process that hold a lock."""
 
@@ -50,12 +52,42 @@ def unlock_file(descriptor: int | None) -> None:
             os.close(descriptor)
 
 
+def open_folder(path: Path) -> int:
+    """Return a descriptor for :func:`share_byte`, which :func:`unlock_file` closes. Raises OSError."""
+    if sys.platform != "linux":
+        raise OSError(errno.ENOTSUP, "this system has no locks of open file descriptions")
+    _held.add(descriptor := os.open(path, os.O_RDONLY | os.O_DIRECTORY))
+    return descriptor
+
+
+def share_byte(descriptor: int, offset: int, *, locked: bool) -> None:
+    """Lock one byte for reading, or unlock it."""
+    import fcntl
+
+    _control(descriptor, fcntl.F_OFD_SETLK, fcntl.F_RDLCK if locked else fcntl.F_UNLCK, offset, 1)
+
+
+def is_range_locked(descriptor: int, start: int, stop: int) -> bool:
+    """Return whether any other descriptor holds a lock on a byte of the range."""
+    import fcntl
+
+    if start >= stop:
+        return False
+    return _control(descriptor, fcntl.F_OFD_GETLK, fcntl.F_WRLCK, start, stop - start) != fcntl.F_UNLCK
+
+
 def _set_lock(descriptor: int, *, locked: bool) -> None:
     import fcntl
 
-    kind = fcntl.F_WRLCK if locked else fcntl.F_UNLCK
-    # struct flock: type, whence, start, length (0: all of the file) and pid
-    fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, struct.pack("hhqqi0q", kind, os.SEEK_SET, 0, 0, 0))
+    _control(descriptor, fcntl.F_OFD_SETLK, fcntl.F_WRLCK if locked else fcntl.F_UNLCK, 0, 0)
+
+
+def _control(descriptor: int, command: int, kind: int, start: int, length: int) -> int:
+    """Run a command on a range, or with length 0 on the whole file. Return the kind of lock in its answer."""
+    import fcntl
+
+    answer = fcntl.fcntl(descriptor, command, _FLOCK.pack(kind, os.SEEK_SET, start, length, 0))
+    return int(_FLOCK.unpack(answer)[0])
 
 
 def _close_in_child() -> None:

@@ -41,8 +41,11 @@ class Lease:
     def expires_at(self) -> float:
         """When the lease ends, in seconds of ``CLOCK_BOOTTIME``, or ``CLOCK_MONOTONIC`` outside Linux.
 
-        All processes of a host share that clock, so another process can enforce the deadline.
+        All processes of a host share that clock, so another process can enforce the deadline. Once this
+        was read, the next owner waits for the deadline even if a directory proves that this process has died.
         """
+        if self._client is not None:
+            self._client.share_deadline()
         return self._until()
 
     @property
@@ -53,7 +56,7 @@ class Lease:
     @property
     def remaining(self) -> float:
         """Seconds for which the lease is certainly valid; 0 when it is not."""
-        return max(0.0, self.expires_at - self._clock())
+        return max(0.0, self._until() - self._clock())
 
     @property
     def valid(self) -> bool:
@@ -72,8 +75,8 @@ class Lease:
 
     async def renewed(self) -> None:
         """Return when :attr:`expires_at` has changed. Await it on the event loop of the work."""
-        before = self.expires_at
-        while self.expires_at == before:
+        before = self._until()
+        while self._until() == before:
             await self._wait_for_change()
 
     async def _wait_for_change(self) -> None:

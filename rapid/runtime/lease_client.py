@@ -78,6 +78,10 @@ class LeaseClient:
         """Whether a hand-off was cancelled, so that nobody wants to wait for this member to leave."""
         self.inherited: Version = ("", 0)
         """The last version in which an ended block, or an earlier process with this state file, had items."""
+        self.share_deadline: Callable[[], None] = lambda: None
+        """Records that another process may work until the lease ends, even after this one has died."""
+        self.has_stopped_work: Callable[[NodeId], bool] = lambda node_id: False
+        """Returns whether a member has provably ended with all its work. Only on the library's thread."""
         self._lock = threading.Lock()
         self._feed = feed
         self._announcer = Announcer(member, lambda: feed.closed, idle=idle)

@@ -108,6 +108,8 @@ class MemberRun:
         self.call, self.call_later = self._driver.call, self._driver.call_later
         self.use_lease, self.release = self._driver.use_lease, self._driver.release
         self.lease = LeaseClient(self, feed, options.settings, idle=options.metadata.items() >= IDLE.items())
+        self.lease.share_deadline = self._driver.share_deadline
+        self.lease.has_stopped_work = self._driver.has_stopped_work
         self._self_check = SelfCheck(feed, options, self._driver, self.lease, self._lifecycle)
         self._calls: Calls | None = None
         self._calls_lock = threading.Lock()

@@ -59,7 +59,7 @@ class HandOff(Generic[Key]):
         """Wait for tasks while the lease lasts, and return whether they have finished by the deadline."""
         pending = set(tasks)
         while pending:
-            left = min(deadline, term.lease.expires_at - self._block.margin) - clock()
+            left = min(deadline, term.lease_end() - self._block.margin) - clock()
             if left <= 0:
                 return False
             _, pending = await asyncio.wait(pending, timeout=left)
