@@ -42,7 +42,7 @@ OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/d
 	tests/runtime/test_cluster.py tests/runtime/test_feed.py tests/runtime/test_loop_thread.py \
 	tests/transport/test_grpc_import.py tests/runtime/test_ordinary_end.py tests/test_blocking.py tests/test_log.py \
 	tests/transport/tls tests/cli/test_certs.py tests/test_values.py tests/views/test_view.py \
-	tests/locking/test_locks.py
+	tests/locking/test_locks.py tests/work/test_guard.py tests/work/test_cancellation.py
 
 # what of the extras comes with a group of pyproject.toml
 EXTRAS_bench := [bench]
@@ -296,7 +296,7 @@ check-package: package $(VENV)/.installed-package
 ## that package, and some tests, under another interpreter: OTHER=python3.13
 other-python: $(VENV)/.uv
 	$(UV) venv --quiet --clear --python $(OTHER) build/other
-	$(UV) pip install --quiet --python build/other/bin/python --group quick "$$(echo dist/*.whl)[analysis,cli,tls]"
+	$(UV) pip install --quiet --python build/other/bin/python --group quick anyio uvloop "$$(echo dist/*.whl)[analysis,cli,tls]"
 	cd build/other && bin/python -P ../../tests/release/smoke.py
 	build/other/bin/python -m pytest --quiet $(IN_PARALLEL) $(OTHER_TESTS)
 	rm -rf build/other

@@ -63,13 +63,16 @@ class Watch:
     """How often the guard has cancelled it."""
     has_heard: bool = False
     """Whether it has taken a step since it was last cancelled."""
+    swallowed: int = 0
+    """How many cancellations it was found to have swallowed."""
     may_step: bool = False
     held_step: Callable[[], object] | None = None
     is_reported: bool = False
 
     @property
     def is_cleaning_up(self) -> bool:
-        return steps.is_cleaning_up(self.task.get_coro(), self.handled_before)
+        # what looks like a clean-up after two swallowed cancellations is the pause of a retry loop
+        return self.swallowed < 2 and steps.is_cleaning_up(self.task.get_coro(), self.handled_before)
 
     @property
     def steps_in_clean_up(self) -> bool:
@@ -279,6 +282,7 @@ class Guard:
     def _repeat_if_swallowed(self, watch: Watch) -> None:
         if not watch.has_heard or watch.task.done() or watch.is_cleaning_up:
             return
+        watch.swallowed += 1
         self.report_overrun()
         if (excess := watch.cancellations - CANCELLATION_TURNS) < 0:
             # at once, because wait_for() of Python 3.11 drops any cancellation that comes with its result

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager, suppress
 
 import anyio
 import pytest
+import uvloop
 
 import rapid
 from rapid.testing import VirtualNetwork, virtual
@@ -228,6 +229,35 @@ def test_a_swallowed_cancellation_is_repeated(body, kind, fault, eager):
 def test_a_step_after_a_swallowed_cancellation_is_one_overrun(kind):
     scene, stats, _ = play(kind, swallows_once)
     assert (len(scene.late), stats["exclusive_overruns"]) == (1, 1)
+
+
+@pytest.mark.parametrize("fault", ["suspend", "partition"])
+@pytest.mark.parametrize("kind", [as_shard, as_tick, as_lock])
+def test_a_retry_loop_that_pauses_in_its_handler_ends(kind, fault):
+    async def retries(work):
+        while True:
+            try:
+                work()
+                await asyncio.sleep(0.05)
+            except BaseException:
+                await asyncio.sleep(0.05)
+
+    scene, stats, _ = play(kind, retries, fault)
+    assert len(scene.late) <= 2 * (fault == "suspend")
+    assert stats["exclusive_overruns"] == 1
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_clean_up_completes_after_one_swallowed_cancellation(kind):
+    closed = []
+
+    async def body(work):
+        closed.clear()
+        async with connection(closed):
+            await swallows_once(work)
+
+    play(kind, body)
+    assert closed == [True]
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -680,6 +710,22 @@ async def test_cancel_tasks_ends_the_tasks_of_sockets_and_threads(starter):
         async with rapid.singleton(member, lambda _: starter(serve), exclusive=True, cancel_tasks=True):
             await until(lambda: events)
         assert events == ["began", "cancelled"]
+
+
+def test_the_guard_works_on_uvloop():
+    async def main():
+        await test_cancel_tasks_ends_the_tasks_of_sockets_and_threads(from_a_server)
+        async with rapid.testing.Network() as network:
+            member, *_ = await network.start(3)
+            async with rapid.locks(member) as locks:
+                with suppress(rapid.LeaseLost):
+                    async with locks.hold("x"):
+                        network.partition(member)
+                        await swallows_once(list)
+                network.heal()
+        return member.stats["exclusive_overruns"]
+
+    assert uvloop.run(main()) == 1
 
 
 # overruns in real time
