@@ -98,6 +98,7 @@ COUNTERS: Final[dict[str, str]] = {
     "exclusive_overruns": "Functions of exclusive work that went on after their lease had ended.",
     "exclusive_stray_tasks": "Tasks that outlived the exclusive work that created them, and took a step.",
     "locks_granted": "Locks that were granted to this member.",
+    "locks_unguarded": "Locks that stayed held after the task that took them had ended.",
     "locks_lost": "Held locks whose holders were cancelled because the lease was not renewed.",
     "locks_relayed": "Times that this grantor lost its link to a member, and went through another one.",
     "locks_refused": "Requests for locks that were refused at a limit.",

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from logging import WARNING
 from typing import TYPE_CHECKING
 
+from rapid.log import log
 from rapid.work.guard import Guard, Watch
 from rapid.work.state import END_BEFORE
 
@@ -32,12 +34,14 @@ class Body:
         assert task is not None, "the wait for the lock has needed a task"
         guard = Guard(self._held, self, cancel_tasks=self._cancel_tasks)
         self._running, self._others = (guard, guard.enter(task)), task.cancelling()
+        task.add_done_callback(self._report_orphan)
 
     async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> bool:
         """Swallow the guard's cancellations, unless the task has others too."""
         assert self._running is not None, "it was entered"
         (guard, watch), self._running = self._running, None
         guard.leave(watch)
+        watch.task.remove_done_callback(self._report_orphan)
         for _ in range(min(watch.cancellations, watch.task.cancelling() - self._others)):
             watch.task.uncancel()
         try:
@@ -56,6 +60,17 @@ class Body:
             if not watch.is_cancelled:
                 guard.cancel(watch)
                 guard.stop()
+
+    def _report_orphan(self, task: Task) -> None:
+        """Warn that the body runs in another task, as after ``wait_for(stack.enter_async_context(...))``."""
+        if self._running is not None and self._held.valid:
+            self._service.cluster.lease_client.member.count("locks_unguarded")
+            log.report(
+                WARNING,
+                "a lock outlives the task that took it, so no loss will cancel its body",
+                item=self._claim.name,
+                remedy="enter hold() in the task that works, with its timeout=, or call held.check()",
+            )
 
     # for the guard
 

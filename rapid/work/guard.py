@@ -18,9 +18,10 @@ from rapid.work.steps import Result, Task, guards
 
 CANCELLATION_TURNS = 8
 """Turns of the event loop in which a cancellation reaches a task from its parent."""
-SHORTEST_PAUSE = 0.001
+REPEATED_AT_ONCE = 3
+SHORTEST_PAUSE = 0.01
 LONGEST_PAUSE = 1.0
-"""Seconds between two cancellations of a task that swallows them all. Without a pause it would spin."""
+"""Seconds between the further cancellations of a task that swallows them all. Each gives it a step."""
 
 
 class Work(Protocol):
@@ -111,7 +112,7 @@ class Guard:
         """Whether the rule is in force."""
         self.is_replaced = False
         """Whether the work starts anew under another guard, so that no renewal counts for this one."""
-        self._is_stopped = self._is_closed = self._is_holding = self._has_overrun = False
+        self._is_stopped = self._is_closed = self._is_holding = self._has_overrun = self._insists = False
         self._is_active = True
         self._turns = 0
         self._deadline: asyncio.TimerHandle | None = None
@@ -143,9 +144,13 @@ class Guard:
         watch.is_cancelled, watch.has_heard = True, False
         watch.cancellations += watch.task.cancel()
 
-    def stop(self) -> None:
-        """Take note that the functions were cancelled. They have until the end of the lease."""
+    def stop(self, *, insists: bool = False) -> None:
+        """Take note that the functions were cancelled. They have until the end of the lease.
+
+        With ``insists``, a renewal gives more time to a clean-up, but not to a swallowed cancellation.
+        """
         self._is_stopped = True
+        self._insists |= insists
         for watch in self._watches.values():
             watch.is_cancelled |= watch.is_function
         if self._deadline is None and self._watches:
@@ -265,11 +270,13 @@ class Guard:
             self._lapse()
         elif self.is_replaced:
             self._enforce()
+        elif self._insists and not self.is_over:
+            self._repeat_all()
         if not left:
             # one turn later, because a busy loop may not have delivered the cancellation yet
             self._loop.call_soon(self._check_overrun)
         elif self._functions or not self.is_over:  # the lease was renewed
-            self._deadline = self._loop.call_later(max(left, SHORTEST_PAUSE), self._check_deadline)
+            self._deadline = self._loop.call_later(max(left, 0.001), self._check_deadline)
 
     def _check_overrun(self) -> None:
         if any(one.is_function or one.must_end for one in self._watches.values() if one.is_cancelled):
@@ -284,7 +291,7 @@ class Guard:
             return
         watch.swallowed += 1
         self.report_overrun()
-        if (excess := watch.cancellations - CANCELLATION_TURNS) < 0:
+        if (excess := watch.swallowed - REPEATED_AT_ONCE) <= 0:
             # at once, because wait_for() of Python 3.11 drops any cancellation that comes with its result
             self.cancel(watch)
         else:

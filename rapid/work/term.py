@@ -177,7 +177,7 @@ class Term(Generic[Key]):
             task.cancel()
         if block.job.exclusive:
             if self._guard is not None:
-                self._guard.stop()
+                self._guard.stop(insists=True)  # a hand-off would wait for the whole extension
             # after a long stop of the process, each function ends with the next step that it would take
             return self.lease.remaining or block.margin
         if self.tasks and self._overdue is None:

@@ -6,7 +6,7 @@ import logging
 import sys
 import threading
 import time
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import anyio
 import pytest
@@ -287,7 +287,7 @@ def test_work_that_swallows_every_cancellation_is_reported_and_does_not_spin(kin
 
     _, stats, _ = play(kind, body, "partition")
     assert stats["exclusive_overruns"] == 1
-    assert swallowed[25] - swallowed[1] > 2
+    assert swallowed[12] - swallowed[1] > 2
 
 
 def test_a_handler_that_finishes_without_its_lease_gives_no_response():
@@ -329,6 +329,19 @@ async def test_work_that_swallows_a_lapse_makes_way_for_its_restart(network):
         (term,) = member.lease_client.blocks[0].running()
         term.lapse()  # as at the margin of a lease whose renewal is on its way
         await network.until(lambda: len(runs) == 2, timeout=30)
+    assert not member.stats["exclusive_overruns"]
+
+
+@virtual
+async def test_a_swallowed_cancellation_delays_a_hand_off_by_one_lease_at_most(network):
+    async def save(shard):
+        return b""
+
+    member, _ = await network.start(2)
+    async with rapid.shards(member, 1, lambda *_: swallows_once(list), save=save) as block:
+        await network.until(lambda: block.running)
+        began = network.now
+    assert network.now - began < 2 * network.settings.lease
     assert not member.stats["exclusive_overruns"]
 
 
@@ -538,6 +551,17 @@ async def test_holders_leave_the_callbacks_of_a_shared_future_alone(network):
         shared.set_result(None)
         await holders
     assert shared.added == 50
+
+
+@virtual
+async def test_a_lock_that_another_task_has_taken_is_reported(network):
+    member = await network.add()
+    async with rapid.locks(member) as locks, AsyncExitStack() as stack:
+        await stack.enter_async_context(locks.hold("x"))
+        await asyncio.gather(stack.enter_async_context(locks.hold("y")))
+        await asyncio.sleep(1)
+    assert [one.fields["item"] for one in network.events if "outlives the task" in one.event] == ["y"]
+    assert member.stats["locks_unguarded"] == 1
 
 
 # tasks that the work starts
