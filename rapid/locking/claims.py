@@ -148,7 +148,8 @@ class Claims:
             claim.number = self._number = self._number + 1
             claim.since = self._clock()
             self.all[claim.number] = self._news[claim.number] = claim
-        self._library.post(self.changed.fire)
+            if len(self._news) == 1:  # a poll waits only while there is no news
+                self._library.post(self.changed.fire)
 
     @contextmanager
     def use(self, claim: Claim, *, optional: bool) -> Iterator[HeldLock | None]:
@@ -195,7 +196,8 @@ class Claims:
                 self._news[claim.number] = claim
             elif not claim.is_sent:
                 self._news.pop(claim.number, None)
-        self._library.post(self.changed.fire)
+            if len(self._news) == 1 or self.end:  # a poll waits for the first news, and close() for holders
+                self._library.post(self.changed.fire)
 
     # the remaining methods run on the library's thread
 

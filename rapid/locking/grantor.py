@@ -103,6 +103,8 @@ class _Peer:
         self.verdicts: dict[int, Verdict] = {}
         """The verdicts that are not sent yet."""
         self.decided = Wakeup()
+        self.is_between_polls = False
+        """Whether its report is being applied. The next poll takes the verdicts, so no push is needed."""
         self.tasks: list[asyncio.Task[None]] = []
         self.link_check: asyncio.Task[None] | None = None
 
@@ -182,7 +184,10 @@ class Grantor:
                 await self._begin_session(peer)
                 while True:
                     warn_at = clock() + WARN_AFTER
-                    self._apply(peer, *await self._call(peer, BATCH, polls=True, parked=PARK))
+                    report = await self._call(peer, BATCH, polls=True, parked=PARK)
+                    peer.is_between_polls = True
+                    self._apply(peer, *report)
+                    peer.is_between_polls = False
             except ServiceAbsent:
                 asks = False
                 self._apply(peer, True, [], [])
@@ -264,7 +269,8 @@ class Grantor:
 
     def _tell(self, peer: _Peer, number: int, refusal: str | None) -> None:
         peer.verdicts[number] = refusal or self._draw_stamp()
-        peer.decided.fire()
+        if not peer.is_between_polls or len(peer.verdicts) > BATCH:
+            peer.decided.fire()
 
     def _mark_heard(self, peer: _Peer | None) -> None:
         if peer in self._unheard:
