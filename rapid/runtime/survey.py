@@ -14,7 +14,6 @@ from rapid.views.work_status import WorkStatus
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
-    from rapid.runtime.lease_client import LeaseClient, RunningMember
     from rapid.transport.calls import Calls
     from rapid.views.view import View
 
@@ -44,7 +43,21 @@ class LockBlock(Protocol):
         """Return the members whose locks this one had yet to learn when it last was the grantor."""
 
 
-def lock_blocks(lease: LeaseClient) -> list[LockBlock]:
+class _HasBlocks(Protocol):
+    @property
+    def blocks(self) -> Iterable[object]: ...
+
+
+class _Surveyor(Protocol):
+    """The member that asks."""
+
+    @property
+    def calls(self) -> Calls: ...
+
+    def count(self, what: str) -> None: ...
+
+
+def lock_blocks(lease: _HasBlocks) -> list[LockBlock]:
     """Return the blocks of locks that a member has entered."""
     return [cast(LockBlock, block) for block in lease.blocks if hasattr(block, "list_locks")]
 
@@ -88,7 +101,7 @@ async def survey(
 
 
 async def survey_locks(
-    member: RunningMember, view: View, seconds: float
+    member: _Surveyor, view: View, seconds: float
 ) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
     """Return the locks of each member that is in a block of locks; None without a valid answer in time.
 
