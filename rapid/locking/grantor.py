@@ -23,6 +23,7 @@ from rapid.work.assignment import find_offers
 from rapid.work.wakeup import Wakeup
 
 if TYPE_CHECKING:
+    from rapid.overlay.cut import Removal
     from rapid.overlay.member import Endpoint, Member, NodeId
     from rapid.runtime.lease_client import LeaseClient
     from rapid.views.token import FencingToken
@@ -59,7 +60,7 @@ class Views:
         """Take the next view. Versions that were skipped may hide a failure, or another grantor."""
         view, before = change.view, self.newest
         skipped = isinstance(change, ViewGap) or (before is not None and before.cluster_id != view.cluster_id)
-        if skipped or (isinstance(change, ViewChange) and not all(gone.left for gone in change.removed)):
+        if skipped or (isinstance(change, ViewChange) and not all(map(self._has_stopped, change.removed))):
             self._failed_at = clock()
         leader = view.offering("singleton", self.name).leader(name=self.name)
         if leader is None or leader.node_id != self.client.member.node_id:
@@ -68,6 +69,9 @@ class Views:
             self.elected_in = view.version
         self.newest = view
         self.changed.fire()
+
+    def _has_stopped(self, gone: Removal) -> bool:
+        return gone.left or self.client.has_stopped_work(gone.node_id)
 
     def is_in_term(self, token: FencingToken) -> bool:
         """Return whether each view from the token's to the newest has made this member the grantor."""
