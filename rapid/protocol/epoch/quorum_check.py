@@ -48,7 +48,7 @@ class QuorumCheck:
         self._was_leased = False
         """Whether a majority has granted this voter a lease since the last look."""
         self._proposed_at = inf
-        self._configuration, self._me = configuration, context.me
+        self._configuration, self._context = configuration, context
         self._proposal: Cut | None = None
         self._answered: set[Endpoint] = set()
         """The voters that have answered a probe since the proposal, or the last look after it."""
@@ -260,8 +260,10 @@ class QuorumCheck:
             return True
         if cut is None or not cut.size or not mine.all_vote or mine.size <= SAMPLE:
             return False
-        # among many voters it probes only a sample: its subjects
-        staying = set(mine.subjects(self._me)).difference(removal.endpoint for removal in cut.removed)
+        # among many voters it probes only its subjects, which stand for all only if few members are failing
+        if 4 * max(len(cut.removed), self._context.failing) > mine.size:
+            return False
+        staying = set(mine.subjects(self._context.me)).difference(removal.endpoint for removal in cut.removed)
         return len(staying - self._answered) <= 1 < len(self._answered)
 
     def _continue_check(self, now: float) -> float:

@@ -438,3 +438,10 @@ def test_an_overloaded_member_waits_longer_for_silent_voters(lag, lost) -> None:
     assert checked.check.lost is lost
     checked.run((PATIENCE + 1) * TIMEOUT)
     assert checked.check.lost
+
+
+@pytest.mark.parametrize(("removed", "waits"), [(15, True), (16, False)])
+def test_the_subjects_stand_for_the_majority_only_while_few_members_fail(removed, waits) -> None:
+    checked = Checked(60)
+    gone = [Removal(one.endpoint, one.node_id) for one in map(checked.view.member, checked.others[:removed])]
+    assert (timeouts_until_lost(checked, Cut.of(gone), checked.view.subjects(at(0))) > 1) is waits
