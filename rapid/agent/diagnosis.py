@@ -9,7 +9,7 @@ from typing import NamedTuple
 from rapid.agent.inquiry import IN_VIEW, Answer, Report
 from rapid.agent.printable import natural
 from rapid.runtime.causes import REMOVAL_REASONS, list_some
-from rapid.runtime.lock_survey import PREFIX
+from rapid.runtime.survey import LOCKS_PREFIX
 from rapid.transport.status_client import Failure
 
 STUCK_AFTER = 30.0
@@ -205,7 +205,7 @@ def _links(facts: _Facts) -> Iterator[Finding]:
             text = f"{source} cannot connect to {target} {error}"
             text += " The other direction works." * all(one["calls_in"] for one in group.values())
             remedy = f"Check the firewalls and routes from {source} to {target}."
-        yield Finding("broken_link", True, f"{text} Calls and locks that need such a link fail.", remedy)
+        yield Finding("broken_link", True, f"{text} Calls that need such a link fail.", remedy)
 
 
 _FLAPPING_REMEDIES = {
@@ -373,8 +373,8 @@ def _remarks(facts: _Facts) -> Iterator[Finding]:
 def title(block: Report) -> str:
     """Return the name under which people know a block of work."""
     name = str(block["name"])
-    if name.startswith(PREFIX):
-        return f"grantor of {name.removeprefix(PREFIX) or 'locks'}"
+    if name.startswith(LOCKS_PREFIX):
+        return f"grantor of {name.removeprefix(LOCKS_PREFIX) or 'locks'}"
     return name or str(block["kind"])
 
 

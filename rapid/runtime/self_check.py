@@ -18,7 +18,7 @@ from rapid.protocol.outputs import (
 )
 from rapid.runtime import causes
 from rapid.runtime.clock import clock
-from rapid.runtime.lock_survey import find_grantor, lock_blocks
+from rapid.runtime.survey import find_grantor, lock_blocks
 from rapid.views.removals import main_reason
 from rapid.views.status import MemberState
 
@@ -196,6 +196,9 @@ class SelfCheck:
                 f"no exclusive work runs here, because the voters have granted no lease for over {limit:g} s"
             )
         for block in lock_blocks(self.lease):
+            unheard = sorted(peer for peer in block.list_unheard() if peer in self.unreachable)
+            if unheard and view is not None and find_grantor(view, block.name) == self.driver.transport.me:
+                return f"no member gets a lock: this new grantor must first reach {causes.list_some(unheard)}"
             if view is not None and now - max(since, block.polled_at) > limit:
                 grantor = find_grantor(view, block.name) or "which is not chosen yet"
                 return f"no lock is granted here: the grantor, {grantor}, has not called for over {limit:g} s"

@@ -94,7 +94,7 @@ class MemberStatus:
     :meth:`rapid.Cluster.release_seat`."""
     unreachable: tuple[Endpoint, ...] = ()
     """Up to 20 members of the view to which this one's connections have failed for 8 probe intervals. One
-    broken link removes nobody, but calls and locks that need it fail."""
+    broken link removes nobody, but calls that need it fail."""
     work_blocked: bool = False
     """Whether this member has exclusive work or locks that cannot be served, although it has a quorum: its
     cluster is outranked, or for 10 leases it got no lease or no call from the grantor, or it is a

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from dataclasses import replace
 
 import pytest
 
@@ -12,6 +13,7 @@ from rapid import MemberState
 from rapid.integrations import health
 from rapid.log import Log
 from rapid.protocol.outputs import LeaseRenewed
+from rapid.runtime.survey import find_grantor
 from rapid.testing import VirtualNetwork
 from tests.support.internals import driver_of
 
@@ -68,9 +70,11 @@ def grantor_among(members):
 
 def test_a_broken_link_shows_on_both_ends_until_it_is_repaired(printed):
     async def main(network):
-        members, take = await start_with_locks(network)
+        members, take = await start_with_locks(network, 2)
+        third = await network.add()  # without locks, so it relays nothing
+        await asyncio.sleep(5)
         grantor = grantor_among(members)
-        starved, third = (member for member in members if member is not grantor)
+        [starved] = (member for member in members if member is not grantor)
         network.cut(grantor, starved)
         await asyncio.sleep(40)
         for _ in range(30):  # without flickering
@@ -95,6 +99,28 @@ def test_a_broken_link_shows_on_both_ends_until_it_is_repaired(printed):
         await network.until(lambda: starved.status.is_ready, timeout=15)
         await network.until(lambda: not any(member.status.unreachable for member in members), timeout=15)
         assert (starved.status.reason, await take(starved)) == (None, "granted")
+
+    VirtualNetwork().run(main)
+
+
+def test_a_new_grantor_that_cannot_reach_a_member_says_that_nobody_gets_a_lock():
+    async def main(network):
+        members, take = await start_with_locks(network, 3)
+        for _ in range(2):  # they keep the quorum, and relay nothing
+            await network.add()
+        await asyncio.sleep(5)
+        members.remove(first := grantor_among(members))
+        rest = replace(first.view, members=tuple(member.me for member in members))
+        heir = next(member for member in members if member.endpoint == find_grantor(rest, ""))
+        hidden = next(member for member in members if member is not heir)
+        network.cut(heir, hidden)
+        await network.crash(first)
+        await asyncio.sleep(60)
+        assert not heir.status.is_ready
+        assert f"must first reach {hidden.endpoint}" in await take(heir)
+        network.heal()
+        await network.until(lambda: heir.status.is_ready, timeout=20)
+        assert await take(heir) == "granted"
 
     VirtualNetwork().run(main)
 
