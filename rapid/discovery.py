@@ -19,12 +19,13 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from rapid.arguments import require_whole
+from rapid.arguments import require_callable, require_whole
 from rapid.durations import Duration, to_seconds
 from rapid.errors import EndpointError, SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.parsing import decode, parse_address_lines
 from rapid.runtime.seeds import Directory, SeedProvider, TimedProvider, as_seeds, static
+from rapid.runtime.witness import Witnessing
 from rapid.transport.daemon_thread import on_daemon_thread
 
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
     from dns.name import Name
     from dns.resolver import Answer
 
-__all__ = ["SeedProvider", "command", "directory", "dns", "file", "srv", "static"]
+__all__ = ["SeedProvider", "command", "directory", "dns", "file", "srv", "static", "witness"]
 
 _SIZE_LIMIT = 1 << 20
 
@@ -178,6 +179,35 @@ def directory(path: str | os.PathLike[str]) -> SeedProvider:
         raise SettingsError("seeds", f"{path!r} is not a path; give the directory that the members share")
     expanded = _expand_home(path)
     return Directory(expanded.absolute(), is_relative=not expanded.is_absolute())
+
+
+def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProvider:
+    """Declare that a provider lists all replicas that may run, as a headless service in Kubernetes does.
+
+    Survivors without a quorum then continue as a new cluster once the missing voters have been unlisted for
+    ``wait``, and report :class:`rapid.VotersDropped`. In return a process joins only when it is listed, a
+    member stops exclusive work after being unlisted or unable to ask for about half of ``wait``, and a new
+    cluster begins exclusive work only after ``wait``.
+
+    Give all members the same witness and ``wait``, and pass the result to ``Cluster(seeds=...)`` as it is.
+    It excludes ``state`` and ``cluster_id``.
+
+    Args:
+        provider: Lists the address of each replica, as the other members know it. Each member calls it 14
+            times during ``wait``.
+        wait: By default seven leases or 14 probe intervals, whichever is longer: 14 s. It must be at least
+            four leases and eight probe intervals.
+
+    Raises:
+        SettingsError: An argument is not valid.
+    """
+    require_callable("provider", provider, "a provider, such as discovery.dns(name, port)")
+    if isinstance(provider, Directory | Witnessing):
+        raise SettingsError("provider", "it already proves which members have ended; pass it as it is")
+    seconds = to_seconds("wait", wait)
+    if seconds is not None and not 0 < seconds < inf:
+        raise SettingsError("wait", f"{wait}: expected a finite number of seconds above 0")
+    return Witnessing(provider, seconds)
 
 
 def _expand_home(path: str | os.PathLike[str]) -> Path:

@@ -158,7 +158,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             *position,
             cluster_name=names,
             embargo=embargoes,
-            uncleared=st.booleans(),
+            cleared=st.booleans(),
         ),
         JoinRequest: whole(
             JoinRequest,

@@ -83,7 +83,7 @@ class Rivals:
             if self.ranks_higher(theirs):
                 self._restart_embargo(now, theirs.cluster_id, peer)
                 moves = not theirs.quorum_lost and self._may_try(theirs.cluster_id, now)
-            elif (context.embargo.recent or context.is_uncleared) and not is_known:
+            elif self._may_begin_work(now) and not is_known:
                 self._restart_embargo(now)  # the two may have compared their ranks just as one began to work
             elif may_have_worked and not theirs.quorum_lost:
                 self._restart_embargo(now)  # until its leases have ended
@@ -126,6 +126,11 @@ class Rivals:
             record.reported = True
             self._context.stats["other_clusters_found"] += 1
             self._context.outbox.notify(OtherClusterFound(peer, str(theirs.cluster_id), theirs.size, merging))
+
+    def _may_begin_work(self, now: float) -> bool:
+        """Return whether this cluster is new, or a witness is about to let this member grant leases."""
+        witness = self._context.witness
+        return self._context.embargo.recent or (witness is not None and not witness.is_cleared(now))
 
     def _is_related(self, peer: Endpoint, cluster_id: ClusterId) -> bool:
         context = self._context

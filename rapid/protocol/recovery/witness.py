@@ -79,8 +79,9 @@ class Witness:
     def on_list(self, addresses: Sequence[Endpoint], asked_at: float, now: float) -> None:
         """Handle an answer of the platform: conclude the last round, and begin the next."""
         context = self._context
+        was_listed = bool(self._listing.addresses)
         if self._listing.record(addresses, asked_at, now):
-            context.stats["witness_lapses"] += self._asked_at > -inf
+            context.stats["witness_lapses"] += was_listed
             self.revoke()
             self._answers.clear()
             self._silent_since.clear()
@@ -95,7 +96,7 @@ class Witness:
             return
         self._answers[address] = ack
         self._silent_since.pop(address, None)
-        if ack.size and ack.cluster_id is not None and not ack.uncleared:
+        if ack.size and ack.cluster_id is not None and ack.cleared:
             self._vouched[ack.cluster_id] = self._asked_at
         self._seek_clearance(now)
 
