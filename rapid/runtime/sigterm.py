@@ -24,6 +24,10 @@ SIGTERM = signal.SIGTERM
 PING_TIMEOUT = 0.5
 """Seconds for which the library's thread may be stuck before the main thread is allowed to go on."""
 PING_INTERVAL = 0.02
+MARGIN = 3.0
+"""Seconds for the log's last lines, after which the process exits in any case."""
+STATUS = 128 + SIGTERM
+"""The exit status where the signal cannot end the process: what a shell would report for it."""
 
 
 class Leaver(Protocol):
@@ -47,11 +51,10 @@ class _Watch:
         except RuntimeError:
             self.close_pipe()
             raise
-        has_handler = threading.current_thread() is threading.main_thread()
-        if has_handler:
+        if threading.current_thread() is threading.main_thread():
             signal.signal(SIGTERM, _halt)
-        faulthandler.register(SIGTERM, self.writer, all_threads=False, chain=has_handler)
-        self._handler = _get_handler()
+        self._halts = is_own(signal.getsignal(SIGTERM))
+        faulthandler.register(SIGTERM, self.writer, all_threads=False, chain=self._halts)
 
     def stop(self) -> None:
         """Remove the handler in C, unless the program has replaced it, and end the thread."""
@@ -61,10 +64,13 @@ class _Watch:
         self.close_pipe()
 
     def unregister(self) -> None:
-        present = _get_handler()
+        # this puts back the handler that stood before, also over one that the program has installed since
+        now = signal.getsignal(SIGTERM)
+        is_unharmed = callable(now) if self._halts else now is signal.SIG_DFL
+        present = None if is_unharmed else _call_python("PyOS_getsig")
         faulthandler.unregister(SIGTERM)
-        if present not in (self._handler, _get_handler()):
-            _set_handler(present)
+        if present is not None:
+            _call_python("PyOS_setsig", present)
 
     def close_pipe(self) -> None:
         os.close(self.reader)
@@ -90,10 +96,9 @@ def register(member: Leaver) -> None:
     with _lock:
         _members[member] = None
         try:
-            # a C library may have installed a handler of which Python knows nothing
-            if _watch is None and (_get_handler() == signal.SIG_DFL or is_own(signal.getsignal(SIGTERM))):
+            if _watch is None and _is_unhandled():
                 _watch = _Watch()
-        except (ImportError, AttributeError, OSError, RuntimeError) as error:  # no ctypes, file or thread
+        except (OSError, RuntimeError) as error:
             log.warning("the member will not leave at SIGTERM", reason=str(error))
 
 
@@ -153,7 +158,7 @@ def _leave_and_end() -> NoReturn:
         members = list(_members.copy())
         timeout = max((member.departure_timeout for member in members), default=0.0)
         # the process must end even if this thread gets stuck
-        limit = threading.Timer(timeout + 2 * PING_TIMEOUT, _end)
+        limit = threading.Timer(timeout + MARGIN, os._exit, [STATUS])
         limit.daemon = True
         limit.start()
         wait([member.depart() for member in members], timeout)
@@ -163,10 +168,12 @@ def _leave_and_end() -> NoReturn:
 
 
 def _end() -> NoReturn:
-    _set_handler(signal.SIG_DFL)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, [SIGTERM])
-    signal.raise_signal(SIGTERM)
-    os._exit(128 + SIGTERM)  # the kernel spares PID 1; this is what a shell reports for the signal
+    try:
+        _call_python("PyOS_setsig", signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [SIGTERM])
+        signal.raise_signal(SIGTERM)
+    finally:
+        os._exit(STATUS)  # the kernel spares PID 1
 
 
 def _remove_halt() -> None:
@@ -174,20 +181,22 @@ def _remove_halt() -> None:
         signal.signal(SIGTERM, signal.SIG_DFL)
 
 
-def _get_handler() -> int:
-    """Return the address of the handler in C; 0 for the default."""
+def _is_unhandled() -> bool:
+    """Return whether SIGTERM has its default effect. Only Linux reveals the handlers of C libraries."""
+    if (handler := signal.getsignal(SIGTERM)) is not signal.SIG_DFL:
+        return is_own(handler)
+    with suppress(OSError), open("/proc/self/status", "rb") as status:
+        caught = [int(line.split()[1], 16) for line in status if line.startswith(b"SigCgt:")]
+        return not any(mask >> (SIGTERM - 1) & 1 for mask in caught)
+    return True
+
+
+def _call_python(name: str, *handler: int) -> int:
+    """Get or set the address of the handler in C. Unlike :func:`signal.signal`, this works on any thread."""
     import ctypes
 
-    get = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int)(("PyOS_getsig", ctypes.pythonapi))
-    return int(get(SIGTERM))
-
-
-def _set_handler(address: int) -> None:
-    """Set the handler in C. Unlike :func:`signal.signal`, this works on any thread."""
-    import ctypes
-
-    put = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int, ctypes.c_size_t)(("PyOS_setsig", ctypes.pythonapi))
-    put(SIGTERM, address)
+    prototype = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int, *(ctypes.c_size_t for _ in handler))
+    return int(prototype((name, ctypes.pythonapi))(SIGTERM, *handler))
 
 
 def _before_fork() -> None:
