@@ -188,7 +188,7 @@ def _pack_probe_ack(message: ProbeAck) -> pb.ProbeAck:
         recent=message.recent,
         cluster_name=message.cluster_name,
         hold=values.embargo(message.embargo),
-        uncleared=message.uncleared,
+        cleared=message.cleared,
     )
 
 
@@ -206,7 +206,7 @@ def _unpack_probe_ack(raw: pb.ProbeAck, sender: Endpoint) -> ProbeAck:
         raw.recent,
         cluster_name=read_name(raw.cluster_name),
         embargo=values.read_embargo(raw),
-        uncleared=raw.uncleared,
+        cleared=raw.cleared,
     )
 
 

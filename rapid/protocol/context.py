@@ -114,11 +114,6 @@ class Context:
         mine, votes = self.configuration, self.preferred.votes or self.member.votes
         return self.options.durable and votes and mine is not None and mine.is_durable
 
-    @property
-    def is_uncleared(self) -> bool:
-        """Whether this process has a witness, which keeps it from granting leases."""
-        return self.witness is not None and not self.witness.is_cleared(self.now)
-
     def draw_node_id(self) -> NodeId:
         return NodeId.draw(self.rng, self.options.level, durable=self.options.durable)
 

@@ -85,7 +85,7 @@ class Probe:
 @dataclass(slots=True)
 class ProbeAck:
     """The answer to a probe. The fields describe the subject, as those of :class:`Probe` describe its
-    sender. It is ``uncleared`` while its witness keeps it from granting leases."""
+    sender. It is ``cleared`` if it has a witness, which lets it grant leases."""
 
     sender: Endpoint
     node_id: NodeId
@@ -99,7 +99,7 @@ class ProbeAck:
     recent: bool = False
     cluster_name: str = ""
     embargo: EmbargoNotice | None = None
-    uncleared: bool = False
+    cleared: bool = False
 
 
 @dataclass(slots=True)

@@ -36,7 +36,8 @@ Handler = Callable[[Parts, Any, Any, Token, float], None]
 
 def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: float) -> None:
     context = parts.context
-    ack = ProbeAck(context.me, context.node_id, probe.sequence, *context.position(), context.is_uncleared)
+    is_cleared = context.witness is not None and context.witness.is_cleared(now)
+    ack = ProbeAck(context.me, context.node_id, probe.sequence, *context.position(), is_cleared)
     context.outbox.answer(token, probe.sender, ack)
 
 

@@ -31,6 +31,8 @@ def on_probe(parts: Parts, state: Joiner, probe: Probe, token: Token, now: float
     common.answer_probe(parts, state, probe, token, now)
     if state.attempt is not None:
         state.attempt.watched(probe, now)
+        if (witness := parts.context.witness) is not None and not witness.is_listed(now):
+            return  # the members have seen it listed first, and would give it work that it may not do
         state.attempt.probed(
             probe.sender, probe.cluster_id, probe.size, now, as_seed=probe.target == ANY_NODE
         )
