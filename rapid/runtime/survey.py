@@ -62,6 +62,12 @@ def lock_blocks(lease: _HasBlocks) -> list[LockBlock]:
     return [cast(LockBlock, block) for block in lease.blocks if hasattr(block, "list_locks")]
 
 
+def has_locks(view: View) -> bool:
+    """Return whether a view shows any member in a block of locks."""
+    distinct = {id(offers): offers for offers in view.offers.values()}  # equal offers are mostly one object
+    return any(offer.name.startswith(LOCKS_PREFIX) for offers in distinct.values() for offer in offers)
+
+
 def find_grantor(view: View, block: str) -> Endpoint | None:
     """Return the member that grants the locks of a block in this view."""
     grantor = view.offering("singleton", LOCKS_PREFIX + block).leader(name=LOCKS_PREFIX + block)

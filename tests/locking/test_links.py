@@ -6,7 +6,6 @@ import asyncio
 
 import pytest
 
-import rapid
 from rapid.locking import route
 from rapid.testing import virtual
 from tests.locking.stage import Stage
@@ -20,7 +19,7 @@ def break_link(network, way, grantor, member):
 
 
 @pytest.mark.parametrize("way", ["forth", "back", "both"])
-@virtual(settings=rapid.Settings.lan(lease=12))  # so that lost renewals do not interrupt the grantor
+@virtual
 async def test_a_member_that_the_grantor_cannot_reach_takes_and_frees_locks(network, way):
     stage = Stage(network)
     first, a, b, *_ = await stage.start(5)
@@ -56,6 +55,18 @@ async def test_a_new_grantor_learns_the_holders_in_spite_of_a_bad_link(network, 
     assert waiter.held is None
     await stage.finish(holder)
     await stage.granted(waiter, within=0.1)
+
+
+@virtual
+async def test_a_member_without_the_block_relays(network):
+    await network.start(3)
+    stage = Stage(network)
+    workers = [await network.add(app=stage.app, votes=False) for _ in range(2)]
+    await network.until(lambda: stage.grantor() and all(len(one.view.offers) == 2 for one in workers))
+    break_link(network, "both", *workers)
+    for worker in workers:
+        await stage.finish(await stage.acquire(worker, within=5))
+    assert stage.grantor().view.size == 5
 
 
 @virtual

@@ -270,7 +270,8 @@ async def a_member_without_a_lease_gives_a_request_up(stage, patch):
 
 
 async def a_relay_runs_an_earlier_release(stage, patch):
-    patch.setattr(service, "serve_relay", lambda client: None)
+    for module in (relay, service):
+        patch.setattr(module, "serve_relay", lambda client: None)
     first, a, b, *_ = await stage.start(5)
     holder, waiter = await stage.acquire(b), stage.request(a)
     stage.network.cut(first, b)
