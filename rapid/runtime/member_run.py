@@ -42,6 +42,7 @@ from rapid.runtime.lease_client import LeaseClient
 from rapid.runtime.member_report import encode_report
 from rapid.runtime.options import Options
 from rapid.runtime.self_check import SelfCheck
+from rapid.runtime.survey import has_locks
 from rapid.views.translator import ChangeTranslator
 from rapid.views.view import View, ViewChange, ViewGap
 
@@ -113,6 +114,7 @@ class MemberRun:
         self._self_check = SelfCheck(feed, options, self._driver, self.lease, self._lifecycle)
         self._calls: Calls | None = None
         self._calls_lock = threading.Lock()
+        self._relays = False
         self.farewell: Callable[[Callable[[], None]], None] = lambda leave: leave()
         """Sends what must reach the others before this member leaves, and then calls its argument."""
 
@@ -299,6 +301,12 @@ class MemberRun:
             resolve(self._forced, view)
         if is_bootstrapped(view.size, view.version, self._expected):
             resolve(self._joined, view)
+        if not self._relays and has_locks(view):
+            from rapid.runtime.relay import serve_relay  # most clusters never need it
+
+            # the two ends of a bad link may be the only members in a block of locks
+            self._relays = True
+            serve_relay(self.lease)
 
     def _begin_update(self, update: Update, metadata: Mapping[str, str] | None, votes: bool | None) -> None:
         node, view = self._node, self._translator.view
