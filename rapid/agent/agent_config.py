@@ -42,6 +42,7 @@ class AgentConfig:
     seed_file: str | None = None
     seed_command: tuple[str, ...] = ()
     seed_directory: str | None = None
+    witness: bool = False
     metadata: Mapping[str, str] = field(default_factory=dict)
     votes: bool = True
     settings: Mapping[str, str | float] = field(default_factory=dict)
@@ -74,7 +75,7 @@ class AgentConfig:
             raise SettingsError("listen", "missing; give the HOST:PORT to listen on, such as 10.0.0.7:7400")
         return Cluster(
             _endpoint("listen", self.listen),
-            seeds=self._seeds(),
+            seeds=self._witness() if self.witness else self._seeds(),
             # views give it no exclusive work, which an agent would never do
             metadata={**self._metadata(), **IDLE},
             votes=self.votes,
@@ -116,6 +117,15 @@ class AgentConfig:
         if self.advertise is None or self.advertise.lower() == "auto":
             return self.advertise
         return _endpoint("advertise", self.advertise)
+
+    def _witness(self) -> SeedProvider:
+        from rapid.discovery import witness
+
+        if self.seed_directory or not callable(seeds := self._seeds()):
+            raise SettingsError(
+                "witness", "needs a list of all replicas: seed_dns, seed_command or seed_file"
+            )
+        return witness(seeds)
 
     def _seeds(self) -> tuple[Endpoint, ...] | SeedProvider:
         from rapid.discovery import command, directory, dns, file, srv

@@ -20,6 +20,7 @@ from rapid.views.view import (
     View,
     ViewChange,
     ViewGap,
+    VotersDropped,
 )
 
 Report = dict[str, Any]
@@ -55,6 +56,8 @@ def as_report(change: Change, before: View | None = None) -> Report:
             return now(
                 "other cluster", endpoint=str(endpoint), cluster_id=cluster_id, size=size, merging=merging
             )
+        case VotersDropped(cluster_id, voters):
+            return now("voters dropped", cluster_id=cluster_id, voters=[str(voter) for voter in voters])
         case QuorumLost(version):
             return now("quorum lost", version=version)
         case QuorumRestored(version):

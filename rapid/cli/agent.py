@@ -93,6 +93,11 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
         metavar="N",
         help="bootstrap a cluster only when N processes have found each other (1)",
     )
+    option(
+        "--witness",
+        action=argparse.BooleanOptionalAction,
+        help="the seeds list all replicas that may run: continue without voters that stay unlisted",
+    )
     option("--cluster-id", metavar="HEX", help="join only the cluster with this id")
     option("--cluster-name", metavar="NAME", help="join only processes with the same name")
     option(

@@ -23,6 +23,7 @@ from rapid.protocol.outputs import (
     Outranked,
     QuorumLost,
     QuorumRestored,
+    VotersDropped,
     VotersMissing,
 )
 from rapid.runtime.causes import explain_join
@@ -211,6 +212,14 @@ class Lifecycle:
             case Left(agreed) if self._is_member:
                 self._is_member = False
                 log.info("left", local=self._local, agreed=agreed)
+            case VotersDropped(cluster_id, voters):
+                log.report(
+                    logging.WARNING,
+                    "continuing without the voters that the witness has dropped",
+                    local=self._local,
+                    cluster_id=cluster_id,
+                    voters=_named(voters),
+                )
             case VotersMissing(voters, needed) if voters:
                 log.warning("waiting for voters", local=self._local, voters=_named(voters), needed=needed)
             case OtherClusterFound() | MergeFailed() | Outranked() | NetworkQuality():

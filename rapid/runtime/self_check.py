@@ -189,6 +189,9 @@ class SelfCheck:
             self._could_work_since = clock()
             return str(self.feed.outranked)
         now, view = clock(), self.feed.view
+        if (obstacle := self.node.witness_obstacle(now)) is not None:
+            self._could_work_since = now
+            return f"no exclusive work runs here, because {obstacle}"
         since = max(self._could_work_since, self._pause[0])
         limit = BLOCKED_AFTER * self.lease.durations.longest
         if now - max(since, self._renewed_at) > limit:

@@ -18,6 +18,7 @@ from rapid.protocol.outputs import (
     OtherClusterFound,
     QuorumLost,
     QuorumRestored,
+    VotersDropped,
 )
 from rapid.views.view import Change, RejoinDelayed, RejoinFailed, View, ViewChange, ViewGap
 
@@ -47,7 +48,7 @@ class ChangeTranslator:
             case Evicted() if self.view is not None:  # a restored process may begin outside the view
                 self._resuming = True
                 return event
-            case OtherClusterFound() | QuorumLost() | QuorumRestored():
+            case OtherClusterFound() | QuorumLost() | QuorumRestored() | VotersDropped():
                 return event
             case JoinDelayed(waited, reason, rejoining=True) if self.view is not None:
                 return RejoinDelayed(waited, reason)

@@ -17,6 +17,7 @@ from rapid.protocol.events import QuorumLost as QuorumLost
 from rapid.protocol.events import QuorumRestored as QuorumRestored
 from rapid.protocol.events import RejoinDelayed as RejoinDelayed
 from rapid.protocol.events import RejoinFailed as RejoinFailed
+from rapid.protocol.events import VotersDropped as VotersDropped
 from rapid.protocol.lease.offers import Offer, is_idle, select_offers
 from rapid.views import hashing as placement
 from rapid.views.token import FencingToken
@@ -328,5 +329,6 @@ Change = (
     | QuorumLost
     | QuorumRestored
     | OtherClusterFound
+    | VotersDropped
 )
 """Any event from :meth:`rapid.Cluster.changes` or :meth:`rapid.Cluster.subscribe`."""
