@@ -194,6 +194,38 @@ def test_voters_keep_their_state_when_their_pods_stop(manifest: list[Resource], 
     assert "lifecycle" not in container, "a voter that leaves in preStop discards its state"
 
 
+# the plain Deployment
+
+
+@pytest.fixture
+def plain() -> list[Resource]:
+    return list(yaml.safe_load_all((DEPLOY / "kubernetes" / "deployment.yaml").read_text(encoding="utf-8")))
+
+
+def test_the_deployment_matches_the_schemas(plain: list[Resource]) -> None:
+    for resource in plain:
+        kubernetes_validate.validate(resource, RELEASES[-1], strict=True)
+
+
+def test_the_service_lists_the_replicas_that_listen(plain: list[Resource]) -> None:
+    service, deployment = specs(plain, "Service", "Deployment")
+    assert (service["clusterIP"], service.get("publishNotReadyAddresses", False)) == ("None", False)
+    assert selects({"matchLabels": service["selector"]}, deployment["template"])
+    (container,) = deployment["template"]["spec"]["containers"]
+    assert container["readinessProbe"]["tcpSocket"] == {"port": service["ports"][0]["targetPort"]}
+
+
+def test_compose_and_the_deployment_give_their_program_what_it_reads(plain: list[Resource]) -> None:
+    program = (DEPLOY / "kubernetes" / "replica.py").read_text(encoding="utf-8")
+    needed = {"RAPID_SECRET", *re.findall(r'os\.environ\["(\w+)"\]', program)}
+    (container,) = specs(plain, "Deployment")[0]["template"]["spec"]["containers"]
+    ((name, service),) = yaml.safe_load((DEPLOY / "compose.yaml").read_bytes())["services"].items()
+    assert needed == set(service["environment"]) <= {variable["name"] for variable in container["env"]}
+    assert service["environment"]["REPLICAS"] == name
+    assert service["entrypoint"] == container["command"]
+    assert f"replica.py {container['command'][1]}" in (DEPLOY / "Containerfile").read_text(encoding="utf-8")
+
+
 # the image
 
 

@@ -6,43 +6,22 @@ only ever been one cluster id, that no shard had two workers at once, and that a
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
-from contextlib import closing
 
 import pytest
 
-from rapid.bench.namespaces import Namespace
-from rapid.bench.network import obstacle
-
-from .kubernetes.control_plane import PODS, Refused, control_plane
-from .kubernetes.installation import Installation
-from .kubernetes.node import Node
-from .kubernetes.pod_network import PodNetwork
+from .kubernetes.control_plane import PODS, Refused
+from .kubernetes.installation import Installation, install
 from .processes import wait_until
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(600)]
 
-PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "bwrap")
-
 
 @pytest.fixture(scope="module")
 def applied(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Installation]:
-    if missing := [program for program in PROGRAMS if shutil.which(program) is None]:
-        pytest.fail(
-            f"{', '.join(missing)} not found: run make kubernetes, which installs them", pytrace=False
-        )
-    if reason := obstacle():
-        pytest.fail(f"cannot create a network for pods: {reason}", pytrace=False)
-    directory = tmp_path_factory.mktemp("kubernetes")
-    # threads and processes inherit the namespace, so that nothing here can reach the machine's network
-    with closing(Namespace()) as namespace, namespace.entered():
-        network = PodNetwork()
-        with control_plane(directory / "control-plane") as api, Node(api, network, directory) as node:
-            installation = Installation(api, node, network, directory)
-            installation.apply()
-            installation.settle()
-            yield installation
+    with install(Installation, tmp_path_factory.mktemp("kubernetes")) as installation:
+        installation.settle()
+        yield installation
 
 
 @pytest.fixture

@@ -4,25 +4,36 @@ from __future__ import annotations
 
 import re
 import secrets
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from math import inf
 from pathlib import Path
+from typing import TypeVar
+
+import pytest
 
 from rapid.bench.checkout import ROOT
+from rapid.bench.namespaces import Namespace
+from rapid.bench.network import obstacle
 from tests.deploy.processes import wait_until
 
-from .control_plane import PODS, Api, Resource
+from .control_plane import PODS, Api, Resource, control_plane
 from .node import Node
 from .pod_network import PodNetwork
 from .pod_worker import PodWorker
 from .terms import Term, overlaps, read_terms
 
-MANIFEST = ROOT / "deploy" / "kubernetes" / "rapid.yaml"
+MANIFESTS = ROOT / "deploy" / "kubernetes"
+PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "bwrap")
 WORKLOADS = "/apis/apps/v1/namespaces/default"
 SHARDS = 8
 
 
 class Installation:
     """Applies the manifest as the guide says, and watches its pods."""
+
+    manifest = "rapid.yaml"
 
     def __init__(self, api: Api, node: Node, network: PodNetwork, directory: Path) -> None:
         self.api = api
@@ -39,7 +50,7 @@ class Installation:
         )
         restricted = [f"pod-security.kubernetes.io/{mode}=restricted" for mode in ("enforce", "warn")]
         self.kubectl("label", "namespace", "default", *restricted)
-        self.kubectl("apply", "--validate=strict", "-f", str(MANIFEST))
+        self.kubectl("apply", "--validate=strict", "-f", str(MANIFESTS / self.manifest))
 
     def pods(self) -> dict[str, PodWorker]:
         """Return the pods that are not being deleted, by name."""
@@ -53,7 +64,7 @@ class Installation:
             term
             for worker in self.node.workers
             if worker.log.exists()
-            for term in read_terms(worker.log.stem, worker.log.read_text(), worker.exits)
+            for term in read_terms(worker.log.stem, worker.log.read_text(), self._find_ends(worker))
         ]
 
     def settle(self, *, members: int = 5) -> None:
@@ -79,11 +90,15 @@ class Installation:
             [*lines, f"worked on: {working}", *self.problems(), f"logs: {self._directory / 'logs'}"]
         )
 
+    def _find_ends(self, worker: PodWorker) -> list[float]:
+        """Return the times at which a pod's programs stopped running."""
+        return worker.exits
+
     def _is_settled(self, members: int) -> bool:
         self.node.raise_errors()
         assert len(self._cluster_ids()) <= 1, f"several cluster ids: {self._cluster_ids()}\n{self.describe()}"
         workloads = self.api.items(f"{WORKLOADS}/statefulsets") + self.api.items(f"{WORKLOADS}/deployments")
-        if not all(map(_is_rolled_out, workloads)):
+        if not all(map(is_rolled_out, workloads)):
             return False
         workers = self.pods().values()
         pods = [pod["metadata"] for pod in self.api.items(PODS)]
@@ -105,7 +120,28 @@ class Installation:
         return found
 
 
-def _is_rolled_out(workload: Resource) -> bool:
+Installed = TypeVar("Installed", bound=Installation)
+
+
+@contextmanager
+def install(kind: type[Installed], directory: Path) -> Iterator[Installed]:
+    """Start a control plane and a node, and apply a manifest."""
+    if missing := [program for program in PROGRAMS if shutil.which(program) is None]:
+        pytest.fail(
+            f"{', '.join(missing)} not found: run make kubernetes, which installs them", pytrace=False
+        )
+    if reason := obstacle():
+        pytest.fail(f"cannot create a network for pods: {reason}", pytrace=False)
+    # threads and processes inherit the namespace, so that nothing here can reach the machine's network
+    with closing(Namespace()) as namespace, namespace.entered():
+        network = PodNetwork()
+        with control_plane(directory / "control-plane") as api, Node(api, network, directory) as node:
+            installation = kind(api, node, network, directory)
+            installation.apply()
+            yield installation
+
+
+def is_rolled_out(workload: Resource) -> bool:
     status, wanted = workload["status"], workload["spec"]["replicas"]
     counts = [status.get(name, 0) for name in ("replicas", "updatedReplicas", "readyReplicas")]
     return bool(

@@ -6,6 +6,7 @@ import base64
 import json
 import os
 import re
+import socket
 import threading
 import time
 from collections.abc import Iterator
@@ -38,6 +39,10 @@ class PodWorker:
         self.deleted = threading.Event()
         self.aborted = False
         """Whether the container is killed at the deletion, without preStop and SIGTERM."""
+        self.is_lost = False
+        """Whether its host has lost power, so that nothing more is reported."""
+        self.signalled_at: list[float] = []
+        """The times at which the pod's containers got SIGTERM."""
         self.health: Resource = {}
         """The body of the last readiness probe, if it succeeded."""
         self.cluster_ids: set[str] = set()
@@ -48,6 +53,7 @@ class PodWorker:
         """Events that would be warnings in ``kubectl describe``."""
         (self._spec,) = pod["spec"]["containers"]
         self._api = api
+        self._network = network
         self._directory = directory
         self._ready: bool | None = None
 
@@ -62,14 +68,27 @@ class PodWorker:
                 finally:
                     container.kill()
                     self.exits.append(time.time())
+                if self.is_lost:
+                    return
                 self._report(ready=False)
                 self.deleted.wait(BACKOFF)
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}}
         self._request("DELETE", f"{PODS}/{self.name}", options)
 
+    def lose_host(self) -> None:
+        """Kill the container without a word to the control plane. The address becomes silent."""
+        self._network.cut_off.add(self.address)
+        self.is_lost = self.aborted = True
+        self.deleted.set()
+
+    def mark_unready(self) -> None:
+        """Do what the node controller does to the pods of a host that has stopped reporting."""
+        self._report(ready=False)
+
     def _supervise(self, container: Container) -> None:
         """Probe the container until it ends, fails a probe, or the pod is deleted."""
         names = ["startupProbe"] if "startupProbe" in self._spec else ["livenessProbe", "readinessProbe"]
+        names = [name for name in names if name in self._spec]
         due, failures = dict.fromkeys(names, 0.0), dict.fromkeys(names, 0)
         while not self.deleted.wait(0.1):
             if container.status is not None:
@@ -101,11 +120,19 @@ class PodWorker:
         hook = self._spec.get("lifecycle", {}).get("preStop")
         if hook and (status := container.execute(hook["exec"]["command"], grace)) != 0:
             self.problems.append(f"preStop exited with status {status}")
+        self.signalled_at.append(time.time())
         if not container.stop(max(2.0, deadline - time.monotonic())):
             self.problems.append("the container was killed after its grace period")
 
     def _probe(self, probe: Resource) -> Resource:
         """Return the body of the response if the probe succeeds, and an empty one otherwise."""
+        if "tcpSocket" in probe:
+            address = self.address, port_number(probe["tcpSocket"]["port"], self.pod)
+            try:
+                socket.create_connection(address, probe["timeoutSeconds"]).close()
+            except OSError:
+                return {}
+            return {"listens": True}
         port = port_number(probe["httpGet"]["port"], self.pod)
         try:
             with closing(HTTPConnection(self.address, port, timeout=probe["timeoutSeconds"])) as connection:
@@ -187,8 +214,8 @@ class PodWorker:
             (own / name).write_text(text)
             (own / name).chmod(0o644)
             yield Mount(own / name, f"/etc/{name}")
-        volumes = {volume["name"]: volume for volume in self.pod["spec"]["volumes"]}
-        for mount in self._spec["volumeMounts"]:
+        volumes = {volume["name"]: volume for volume in self.pod["spec"].get("volumes", ())}
+        for mount in self._spec.get("volumeMounts", ()):
             source = self._prepare_volume(volumes[mount["name"]], own)
             yield Mount(source, mount["mountPath"], mount.get("readOnly", False))
 

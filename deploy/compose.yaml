@@ -1,0 +1,15 @@
+# The service of kubernetes/deployment.yaml for Docker Compose (docs/containers.md). In the root of a checkout:
+#
+#   RAPID_SECRET=$(openssl rand -hex 32) docker compose -f deploy/compose.yaml up --build --scale shop=3
+services:
+  shop:
+    build: {context: .., dockerfile: deploy/Containerfile}
+    entrypoint: [python, /opt/example/replica.py]
+    environment:
+      # Docker resolves the name of a service to all its running containers
+      REPLICAS: shop
+      CLUSTER_NAME: shop
+      RAPID_SECRET: ${RAPID_SECRET:?give all replicas one secret, such as the output of openssl rand -hex 32}
+    restart: always
+    read_only: true
+    cap_drop: [ALL]
