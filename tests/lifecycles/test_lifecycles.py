@@ -1,0 +1,23 @@
+"""No lifecycle needs an operator, and no shard has two owners. ``python -m tests.lifecycles`` runs more."""
+
+import pytest
+
+from . import events
+from .world import run_lifecycle
+
+
+@pytest.mark.parametrize("seed", range(len(events.ALL)))
+def test_two_replicas_heal_with_the_recipe(seed):
+    run_lifecycle(seed, replicas=2)
+
+
+@pytest.mark.parametrize("seed", [0, 1, 3])
+def test_one_replica_heals_with_default_settings(seed):
+    run_lifecycle(seed, witness=False, replicas=1)
+
+
+@pytest.mark.verify
+@pytest.mark.parametrize("witness", [True, False])
+@pytest.mark.parametrize("seed", range(60))
+def test_any_lifecycle_heals(seed, witness):
+    run_lifecycle(seed, witness=witness)
