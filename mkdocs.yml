@@ -44,6 +44,7 @@ nav:
   - Build:
       - membership.md
       - workers.md
+      - containers.md
       - discovery.md
       - leaders-and-shards.md
       - run-once.md

@@ -53,6 +53,7 @@ from rapid.views.view import (
     View,
     ViewChange,
     ViewGap,
+    VotersDropped,
 )
 from rapid.views.work_status import WorkStatus
 
@@ -160,6 +161,7 @@ __all__ = [
     "View",
     "ViewChange",
     "ViewGap",
+    "VotersDropped",
     "WaitTimeout",
     "WindowedDetector",
     "WireError",

@@ -7,7 +7,7 @@ FIRST_NAMES = (
     *("Cluster", "View", "Member", "Settings", "TLS"),
     *("shards", "singleton", "schedule", "locks", "messages"),
     *("Changes", "Change", "ViewChange", "ViewGap", "QuorumLost", "QuorumRestored", "Evicted"),
-    *("RejoinDelayed", "RejoinFailed", "OtherClusterFound"),
+    *("RejoinDelayed", "RejoinFailed", "OtherClusterFound", "VotersDropped"),
     *("virtual", "VirtualNetwork", "placed_shards", "World"),
 )
 """In the order in which a reader needs them. All other names follow alphabetically."""

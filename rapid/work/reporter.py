@@ -260,7 +260,7 @@ class Reporter:
         if self._lasts("lease", bool(block.owned) and not block.has_lease and not block.paused, grace):
             reason = (
                 "no majority answers, another cluster outranks this one, or members of an older release have "
-                "another settings.lease"
+                "another settings.lease; with a witness, see status.reason"
             )
             log.report(WARNING, "exclusive work waits for a lease", block=self._name, reason=reason)
         if (view := block.view) is None:
