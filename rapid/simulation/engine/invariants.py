@@ -7,6 +7,7 @@ Quorum sizes are computed here independently of the protocol's code, so that a b
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import NoReturn
 
 from rapid.consensus.instance import Instance, LastVote
@@ -70,6 +71,8 @@ class Invariants:
         self._decided: dict[Epoch, CutDigest] = {}
         self._uninstalled: dict[Epoch, tuple[Configuration, Cut]] = {}
         """Parent and cut of each decided view that no member has installed yet."""
+        self._early: dict[tuple[Process, Epoch], Callable[[], None]] = {}
+        """The checks that wait for the event of their view. A sole voter can decide twice in one step."""
         self._departed: set[tuple[ClusterId, NodeId]] = set()
         self._updates: dict[Endpoint, list[dict[str, str]]] = {}
         """The metadata that the application at each address has asked for, in order."""
@@ -125,6 +128,7 @@ class Invariants:
         epoch = (parent.cluster_id, parent.version)
         agreement = self._agreements.get(epoch)
         if agreement is None:
+            self._early[process, epoch] = partial(self.deciding, process, instance, proposal, parent, cut)
             return
         if proposal is not None:
             agreement.proposed[proposal.digest] = None
@@ -175,6 +179,8 @@ class Invariants:
         before = process.views[-1] if process.views else None
         self._check_order(process, before, event)
         self._check_contents(process, before, configuration, cut)
+        if check := self._early.pop((process, (configuration.cluster_id, configuration.version)), None):
+            check()
 
     def seated(self, process: Process, configuration: Configuration) -> None:
         """Check a configuration in which a process has only a seat."""
