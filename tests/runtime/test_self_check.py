@@ -11,6 +11,7 @@ import pytest
 import rapid
 from rapid import MemberState
 from rapid.integrations import health
+from rapid.locking.grantor import Views
 from rapid.log import Log
 from rapid.protocol.outputs import LeaseRenewed
 from rapid.runtime.survey import find_grantor
@@ -68,10 +69,17 @@ def grantor_among(members):
     return grantor
 
 
+@pytest.fixture
+def without_relays(monkeypatch):
+    """No member relays the grantor's calls around a broken link, as where the others run 0.3.0."""
+    monkeypatch.setattr(Views, "list_relays", lambda *_: [])
+
+
+@pytest.mark.usefixtures("without_relays")
 def test_a_broken_link_shows_on_both_ends_until_it_is_repaired(printed):
     async def main(network):
         members, take = await start_with_locks(network, 2)
-        third = await network.add()  # without locks, so it relays nothing
+        third = await network.add()
         await asyncio.sleep(5)
         grantor = grantor_among(members)
         [starved] = (member for member in members if member is not grantor)
@@ -103,10 +111,11 @@ def test_a_broken_link_shows_on_both_ends_until_it_is_repaired(printed):
     VirtualNetwork().run(main)
 
 
+@pytest.mark.usefixtures("without_relays")
 def test_a_new_grantor_that_cannot_reach_a_member_says_that_nobody_gets_a_lock():
     async def main(network):
         members, take = await start_with_locks(network, 3)
-        for _ in range(2):  # they keep the quorum, and relay nothing
+        for _ in range(2):  # they keep the quorum
             await network.add()
         await asyncio.sleep(5)
         members.remove(first := grantor_among(members))
