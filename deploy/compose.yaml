@@ -1,6 +1,7 @@
 # The service of kubernetes/deployment.yaml for Docker Compose (docs/containers.md). In the root of a checkout:
 #
-#   RAPID_SECRET=$(openssl rand -hex 32) docker compose -f deploy/compose.yaml up --build --scale shop=3
+#   export RAPID_SECRET="$(openssl rand -hex 32)"
+#   docker compose -f deploy/compose.yaml up --build --scale shop=3
 services:
   shop:
     build: {context: .., dockerfile: deploy/Containerfile}

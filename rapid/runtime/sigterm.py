@@ -216,7 +216,7 @@ def _reset_in_child() -> None:
     if watch is not None:
         watch.unregister()
         watch.close_pipe()
-        _remove_halt()
+    _remove_halt()
     _after_fork()
 
 
