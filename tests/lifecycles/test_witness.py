@@ -8,6 +8,7 @@ import pytest
 
 import rapid
 from rapid import discovery
+from rapid.agent.agent_config import AgentConfig
 from rapid.protocol.recovery.absence import Absence
 from rapid.protocol.recovery.listing import Listing
 from rapid.protocol.recovery.witness import Witness
@@ -183,6 +184,33 @@ async def a_process_joins_only_when_it_sees_itself_listed(network):
     await service.settle(5)
 
 
+async def an_outranked_cluster_asks_again_before_it_works(network):
+    addresses = [network.address() for _ in range(3)]
+    lists = {addresses[0]: addresses[:1], addresses[1]: addresses[1:], addresses[2]: addresses[1:]}
+    members = {}
+
+    async def run(address):
+        async def look_up():
+            return lists[address]
+
+        cluster = rapid.Cluster(address, seeds=discovery.witness(look_up), cluster_name="shop")
+        async with cluster, rapid.singleton(cluster, lambda token: asyncio.Event().wait(), exclusive=True):
+            members[address] = cluster
+            await asyncio.Event().wait()
+
+    def count_workers():
+        return sum(member.work[0].running for member in members.values())
+
+    for address in addresses[::-1]:
+        network.launch(run, address)
+    await network.until(lambda: count_workers() == 2)  # the lists have kept two clusters apart
+    lists.update(dict.fromkeys(addresses, addresses))
+    await network.until(lambda: members[addresses[0]].status.outranked_by)
+    network.isolate(addresses[0])
+    await asyncio.sleep(15)
+    assert count_workers() == 1, "both work"
+
+
 def never_lapse(patch):
     patch.setattr(Listing, "is_listed", lambda self, now: bool(self.addresses))
 
@@ -232,6 +260,7 @@ PLANTED = [
     (a_minority_that_missed_a_rollout_stays_idle, skip_the_census, "both work"),
     (a_failed_answer_drops_nobody, drop_at_once, "both work"),
     (a_member_without_a_witness_clears_nobody, trust_every_member, "cleared early"),
+    (an_outranked_cluster_asks_again_before_it_works, stay_cleared, "both work"),
     (a_joiner_interrupts_no_work, never_vouch, "needs an operator"),
 ]
 SCENARIOS = [
@@ -289,3 +318,10 @@ def test_options_that_contradict_a_witness_are_refused(options, wait, complaint)
 def test_only_a_plain_provider_can_be_a_witness(provider):
     with pytest.raises(rapid.SettingsError, match="provider"):
         discovery.witness(provider)
+
+
+def test_an_agent_takes_a_witness_only_with_a_provider():
+    with pytest.raises(rapid.SettingsError, match="omit state"):
+        AgentConfig(listen="127.0.0.1:7400", seed_dns="shop:7400", witness=True, state="file").cluster()
+    with pytest.raises(rapid.SettingsError, match="needs a list of all replicas"):
+        AgentConfig(listen="127.0.0.1:7400", seeds=("10.0.0.1:7400",), witness=True).cluster()
