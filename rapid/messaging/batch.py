@@ -28,6 +28,8 @@ EARLY = 8
 """A copy that is not confirmed, and so may be lost. It is taken only where it leaves no gap."""
 ALARMS = 16
 """The sender raises an alarm for a listener that lacks its messages, so only its neighbours need poll it."""
+MOVED = 32
+"""The sender has listened in another cluster, whose messages the addressee lacks. 0.3.0 ignores it."""
 
 _HEADER = struct.Struct("<QQQQBI")
 

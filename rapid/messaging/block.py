@@ -90,8 +90,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             sends.
         missed: A function without arguments, async or plain. It is called after a gap in a sender's
             messages, after ``handle`` has raised for one, while a member is silent, when one is gone without
-            saying that it has sent everything, and when this member is evicted, loses the quorum or is
-            closed.
+            saying that it has sent everything, when two clusters merge, and when this member is evicted,
+            loses the quorum or is closed.
         queue_limit: The most bytes that wait to be sent, and again the most that wait for ``handle``. Each
             message counts 128 bytes more than its payload. Beyond the limit the oldest are dropped.
 

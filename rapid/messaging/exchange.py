@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from rapid.errors import CallError, NotExecuted, ServiceAbsent, WireError
-from rapid.messaging.batch import ALARMS, EARLY, LAST, LISTENS, Batch
+from rapid.messaging.batch import ALARMS, EARLY, LAST, LISTENS, MOVED, Batch
 from rapid.messaging.ledger import LEDGER_SERVICE, Account
 from rapid.messaging.peer import Peer, is_sender
 from rapid.overlay.member import Endpoint, Member
@@ -24,6 +24,7 @@ from rapid.work.wakeup import Wakeup
 if TYPE_CHECKING:
     from rapid.messaging.inbox import Inbox
     from rapid.runtime.lease_client import LeaseClient
+    from rapid.views.view import View
 
 TIMEOUT = 6.0
 """Seconds that the answer to a small batch may take."""
@@ -70,7 +71,7 @@ class Exchange:
         self._backlog = account.backlog
         self._loop = asyncio.get_running_loop()
         self._mailbox = Mailbox(self._loop)
-        self._view: object = None
+        self._view: View | None = None
         self._own_position = self._backlog.end
         self._scheduled = self._closing = self._stopped = False
         self._releasing = False
@@ -124,6 +125,7 @@ class Exchange:
         view, me = self._client.view, self._client.member.endpoint
         if view is None or view is self._view or self._stopped:
             return
+        has_moved = self._view is not None and self._view.cluster_id != view.cluster_id
         self._view, former = view, self.peers
         self.peers = {}
         for member in view.members:
@@ -140,7 +142,16 @@ class Exchange:
         for peer in former.values():
             if peer.task is not None:
                 peer.task.cancel()
+        if has_moved and self.listens:
+            self._announce_move()
         self.wake()
+
+    def _announce_move(self) -> None:
+        """Have the listeners of this cluster call ``missed``: no number reveals the former one's senders."""
+        for peer in self.peers.values():
+            if peer.present and peer.listens:
+                peer.needs_move_notice = peer.due = True
+                self._start(peer)
 
     def poll(self, peer: Peer) -> None:
         """Send a peer a batch, or ask its ledger, until it answers."""
@@ -273,7 +284,7 @@ class Exchange:
         if first > peer.position:  # the backlog has overflowed; the number in the batch tells the listener
             self._dropped(peer.member, first - peer.position)
             peer.position = first
-        batch = self._compose(peer, first, payloads)
+        batch = self._compose(peer, first, payloads, MOVED * peer.needs_move_notice)
         head, request = batch.encode_apart()
         timeout = TIMEOUT + len(request) / SLOWEST_LINK
         try:
@@ -283,12 +294,13 @@ class Exchange:
             answer = self._decode(response)
         except ServiceAbsent:
             if peer.session == session:  # otherwise it has entered meanwhile
-                peer.present, peer.due = False, True
+                peer.present, peer.due, peer.needs_move_notice = False, True, False
                 self._account.uninformed.pop(peer.member.endpoint, None)
                 peer.greeted |= not self.listens  # a listener asks its ledger first
             return True
         except CallError:
             return False
+        peer.needs_move_notice &= not batch.flags & MOVED
         if peer.session not in (session, answer.session):  # a later block has greeted meanwhile
             return True
         self._learn(peer, answer)
@@ -319,9 +331,9 @@ class Exchange:
         self._unaware.discard(peer.member.node_id)
         return True
 
-    def _compose(self, peer: Peer, first: int, payloads: list[bytes]) -> Batch:
+    def _compose(self, peer: Peer, first: int, payloads: list[bytes], flags: int = 0) -> Batch:
         last = self._closing and first + len(payloads) == self._backlog.end
-        flags = ALARMS | LISTENS * self.listens | LAST * last
+        flags |= ALARMS | LISTENS * self.listens | LAST * last
         return Batch(self._account.origin, self._session, peer.session, first, flags, payloads)
 
     def _decode(self, data: bytes) -> Batch:
@@ -347,6 +359,8 @@ class Exchange:
             if batch.addressee not in (0, self._session):  # for an earlier block on this member
                 batch = batch._replace(first=batch.first + len(batch.payloads), payloads=())
             self._inbox.accept(peer.member, batch)
+            if batch.flags & MOVED and not self._inbox.entering:
+                self._inbox.suspect(peer.member, "has listened in another cluster")
         if not (peer.greeted and peer.present):
             peer.greeted = True
             self.wake()

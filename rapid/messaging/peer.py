@@ -42,6 +42,8 @@ class Peer:
         """Whether a sender has waited for it in vain, and it has confirmed nothing since."""
         self.needs_polls = False
         """Whether all listeners must poll it: it runs 0.3.0, or its last block has left one uninformed."""
+        self.needs_move_notice = False
+        """Whether it must still learn that this listener has come from another cluster."""
         self.quiet = self.unanswered = 0
         """The ticks since it was last heard, and since it was polled."""
         self.task: asyncio.Task[None] | None = None

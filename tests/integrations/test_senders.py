@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shutil
 from contextlib import AsyncExitStack
 
 import pytest
@@ -159,6 +160,38 @@ async def test_senders_neither_keep_a_cluster_alive_nor_hinder_the_next(network,
         await network.spawn(new, hold())
         assert (events, new.view.cluster_id) == (["new"] * 3, cluster_id)
         assert [member.endpoint for member in new.view.members if member.votes] == [new.endpoint]
+
+
+@pytest.mark.parametrize("workers", [1, 3])
+@pytest.mark.parametrize("cause", ["emptied", "suspended"])
+@virtual
+async def test_a_message_to_a_second_cluster_is_announced_at_the_merge(network, tmp_path, cause, workers):
+    async with Site(network, tmp_path / "members") as site:
+        hidden = [await site.add_worker() for _ in range(workers)]
+        await asyncio.sleep(5)
+        if cause == "emptied":
+            shutil.rmtree(site.path)
+        else:
+            for worker, _ in hidden:
+                network.suspend(worker)
+            await asyncio.sleep(8)
+        founder, heard = await site.add_worker()
+        address, emit = site.add_sender()
+        await emit("lost")
+        await network.crash(address)
+        assert heard == ["lost"]
+        assert founder.view.cluster_id != hidden[0][0].view.cluster_id
+        if cause == "suspended":
+            for worker, _ in hidden:
+                network.resume(worker)
+        await network.until(lambda: all(founder.me in worker.view for worker, _ in hidden), timeout=30)
+        await network.until(lambda: all("missed" in events for _, events in hidden), timeout=1)
+
+        for _, events in hidden:
+            events.clear()
+        _, later = await site.add_worker()
+        await asyncio.sleep(20)  # polls and later members do not repeat it
+        assert [later, *(events for _, events in hidden)] == [[]] * (workers + 1)
 
 
 @virtual
