@@ -191,7 +191,9 @@ class Exchange:
         self._send_all()
 
         def unfinished() -> list[tuple[Endpoint, int]]:
-            return [(at, one.position) for at, one in self.peers.items() if one.present and not one.finished]
+            # a block that only sends lacks nothing, and learns of this end at its next batch
+            listeners = [one for one in self.peers.values() if one.present and one.listens]
+            return [(one.member.endpoint, one.position) for one in listeners if not one.finished]
 
         def differs(before: object) -> bool:
             return unfinished() != before

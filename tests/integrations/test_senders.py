@@ -96,6 +96,20 @@ async def test_a_suspended_sender_causes_no_missed_and_goes_on(network, tmp_path
         assert events == ["before", "other", "meanwhile", "after"]
 
 
+@pytest.mark.parametrize("workers", [1, 2])
+@virtual
+async def test_a_suspended_sender_does_not_delay_the_end_of_a_workers_block(network, tmp_path, workers):
+    async with Site(network, tmp_path) as site:
+        worker, *_ = [(await site.add_worker())[0] for _ in range(workers)]
+        address = network.address()
+        manager = RapidManager(tmp_path, listen=address, channel="other", write_only=True)
+        async with rapid.messages(worker, "socketio:other", lambda *_: None):
+            await network.spawn(address, manager.emit("event", None))
+            network.suspend(address)
+            began = network.now
+        assert network.now - began < 0.1
+
+
 async def lose_a_message(network, path):
     async with Site(network, path) as site:
         (_, heard), (deaf, lacking), _ = [await site.add_worker() for _ in range(3)]
