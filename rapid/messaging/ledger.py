@@ -112,6 +112,7 @@ class Ledger:
         self._member.call(lambda: self._tasks.append(asyncio.create_task(tell_all())))
 
     async def _answer(self, listener: Endpoint, service: bytes) -> bytes:
+        is_leaving = self._is_leaving  # first: until then another block may follow the account's
         account = self._accounts.get(service.decode(errors="replace"))
         if account is None or account.is_open:
             return b""
@@ -120,4 +121,6 @@ class Ledger:
             account.listeners = {one: None for one in (*account.listeners, listener) if one in view}
         account.uninformed.pop(listener, None)
         # without a block it can raise no alarm, so its neighbours do that while the flag is missing
-        return account.encode(0 if account.owes_count(self._member.lease.view or ()) else ALARMS)
+        flags = 0 if account.owes_count(self._member.lease.view or ()) else ALARMS
+        # a listener that enters during a slow leave is too late for the farewell
+        return account.encode(flags | FINAL * is_leaving)

@@ -131,6 +131,22 @@ async def test_a_crash_is_announced_and_an_orderly_leave_is_not(network):
 
 
 @virtual
+async def test_a_listener_that_enters_during_a_slow_leave_gets_the_farewell(network):
+    a, b, _ = await network.start(3)
+    async with rapid.messages(b, "topic") as script:
+        script.publish(b"too early")
+    with b.lease:
+        await network.until(lambda: b.lease.valid)
+        b._require_member().depart()  # as at SIGTERM: the leave waits for the end of the lease
+        await asyncio.sleep(0.2)
+        async with Listener(a) as late:
+            assert a.view.size == 3
+            await network.until(lambda: a.view.size == 2)
+            await asyncio.sleep(1)
+            assert late.events == []
+
+
+@virtual
 async def test_a_listener_with_a_busy_event_loop_still_takes_the_farewell(network):
     a, b, _ = await network.start(3)
     stays = await network.spawn(a, Listener(a).__aenter__())
