@@ -105,6 +105,18 @@ class Command(BaseCommand):
 SETTINGS = """
 SECRET_KEY, ALLOWED_HOSTS, INSTALLED_APPS, ROOT_URLCONF = "test", ["*"], ["shop"], "shop.urls"
 """
+ORDERS = """
+import fcntl, os, time
+from shop import members
+
+def order(request):
+    with members.locks.hold("order:1", timeout=30), open(os.path.expanduser("~/order"), "w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)  # raises for a second holder
+        time.sleep(0.05)
+    return HttpResponse()
+
+urlpatterns.append(path("order", order))
+"""
 
 
 class Client:
@@ -185,9 +197,15 @@ class Site:
         assert any(at > began and text != "missed" for one in self.open() for at, text in one.events)
 
     async def request(self, text):
+        return await self.get(f"tell/{text}")
+
+    async def get(self, path):
+        """Return whether a response has come."""
         async with httpx2.AsyncClient(trust_env=False, verify=False, timeout=60) as http:
             with suppress(httpx2.TransportError):  # its worker is being recycled
-                (await http.get(f"http://127.0.0.1:{self.port}/tell/{text}")).raise_for_status()
+                (await http.get(f"http://127.0.0.1:{self.port}/{path}")).raise_for_status()
+                return True
+        return False
 
 
 async def test_a_django_site_loses_no_message_unannounced(tmp_path):
@@ -247,3 +265,31 @@ async def test_a_django_site_loses_no_message_unannounced(tmp_path):
             await asyncio.wait(connecting)
     told = sum(text == "missed" for one in site.clients for _, text in one.events)
     print(f"{len(site.sent())} texts, {len(site.clients)} connections, {told} told")
+
+
+async def test_workers_that_share_a_member_with_their_locks_are_recycled_without_missed(tmp_path):
+    (recipe,) = (one.code for one in python(ROOT / "docs" / "workers.md") if "global locks" in one.code)
+    with Servers(tmp_path) as servers:
+        site, shop = Site(servers), tmp_path / "shop"
+        (shop / "members.py").write_text(recipe.replace("/run/shop", "~/members"))
+        (shop / "urls.py").write_text(FILES["shop/urls.py"] + ORDERS)
+        with (shop / "settings.py").open("a") as settings:
+            print('\nCHANNEL_LAYERS["default"]["CONFIG"] = {"cluster": "shop.members.member"}', file=settings)
+        options = "-c python:shop.members --preload -w 3 -t 60 --max-requests 20 --max-requests-jitter 40"
+        address = ("--bind", f"127.0.0.1:{site.port}", "--worker-class", "uvicorn_worker.UvicornWorker")
+        site.start("gunicorn", *options.split(), *address, "shop.asgi:application")
+        await until(lambda: listens(site.port), "gunicorn")
+        connecting = [asyncio.create_task(site.stay_connected()) for _ in range(CLIENTS)]
+        try:
+            await site.hear_all()
+            workers, orders = {client.worker for client in site.open()}, 0
+            async with asyncio.timeout(120):
+                while workers & {client.worker for client in site.open()}:
+                    orders += sum(await asyncio.gather(*(site.get("order") for _ in range(3))))
+            await site.hear_all()
+        finally:
+            for task in connecting:
+                task.cancel()
+            await asyncio.wait(connecting)
+    assert orders >= 15
+    assert not any(text == "missed" for one in site.clients for _, text in one.events)

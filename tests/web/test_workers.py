@@ -84,7 +84,7 @@ class Command(BaseCommand):
 
 async def test_the_schedule_of_a_django_site_outlives_its_worker(tmp_path):
     (hooks,) = (
-        block.code for block in python(ROOT / "docs" / "workers.md") if "def post_worker" in block.code
+        block.code for block in python(ROOT / "docs" / "workers.md") if "clear_sessions" in block.code
     )
     (tmp_path / "gunicorn.conf.py").write_text(
         hooks.replace('cron="0 3 * * *"', "every=1").replace("/run/shop", "~/members")
