@@ -9,7 +9,7 @@ from rapid.simulation import World
 from rapid.simulation.links import Link, Uniform
 from rapid.simulation.world import ANY
 
-MOST = 6
+MOST = 5.5
 """Messages about leases for each member and second."""
 
 
@@ -30,7 +30,7 @@ def test_members_use_the_same_keeper_again_when_the_links_are_good(members: int)
     world.link(ANY, ANY, Link(latency=Uniform(0.05, 0.15)))
     world.run(20.0)
     world.heal()
-    world.run(5.0)
+    world.run(15.0)  # members that have slowed their renewals speed up again, and fall into step
     assert world.agreed()
     world.watch(watch)
     world.run(20.0)

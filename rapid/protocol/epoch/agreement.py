@@ -202,8 +202,11 @@ class Agreement:
         for statement in pending:
             if statement.rank == FAST or self._keep_rank(statement.rank):
                 self._gossip.append(statement, None, now)
-        if pending and self._are_few and self._lease.is_needed(now):
-            self._gossip.flush(now, even_if_busy=True)
+        if pending and self._lease.is_needed(now):
+            if self._are_few:
+                self._gossip.flush(now, even_if_busy=True)
+            elif self.instance.promised > FAST and not self._lag.at(now):
+                self._gossip.widen(now)
         self._hurry_round(now)
         self.skip_lost_fast_round(now)
 

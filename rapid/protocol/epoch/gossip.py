@@ -148,6 +148,13 @@ class Gossip:
         """Return how long a busy member delays its alerts, in seconds."""
         return min(PAUSE_PER_LAG * self._lag.at(now), MAX_LAG_DELAY)
 
+    def widen(self, now: float) -> None:
+        """Use all neighbours from now on, because many of the first may have failed unnoticed."""
+        if self._fanout < len(self._targets):
+            self._fanout = len(self._targets)
+            self._choose_neighbours()
+            self.flush(now)
+
     def avoid(self, neighbour: Endpoint) -> None:
         """Replace a neighbour that does not answer by the next one, which receives the whole log."""
         self._avoided.add(neighbour)

@@ -167,7 +167,9 @@ class OwnLease:
         assert mine is not None, "only a member asks for a lease"
         if attempt:
             keepers = self._order_keepers(mine)
-            asked = [keepers[attempt % len(keepers)]]
+            # the keepers before the last helpful one have probably failed
+            tried = keepers.index(self._stand_in) if self._stand_in in keepers else 0
+            asked = [keepers[(tried + attempt) % len(keepers)]]
         else:  # most epochs need no other, and so no sorted list
             asked = [mine.first_voter]
         if self._stand_in is not None and self._stand_in in mine and not attempt:

@@ -284,3 +284,9 @@ def test_a_neighbour_that_has_helped_is_asked_with_the_first_voter() -> None:
     assert keeper == neighbours[1]
     own.answered(Lease(keeper, CLUSTER, 7, request.number, 0.0, settled=False, installed=False), 10.0)
     assert own.ask(own.due)[0] == [KEEPERS[0], keeper]
+
+
+def test_when_a_keeper_that_has_helped_fails_too_the_next_one_is_asked() -> None:
+    own = using()
+    answer(own, [own.ask(10.0) for _ in range(3)][-1][1], 10.0, by=2)
+    assert [own.ask(10.5)[0] for _ in range(2)] == [[KEEPERS[0], KEEPERS[2]], [KEEPERS[3]]]
