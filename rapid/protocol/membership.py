@@ -325,6 +325,8 @@ class Membership:
             self.leasing.departs = self.departs
             self.leasing.receive(message, now)
         elif message.version > version and isinstance(message, LeaseRequest | LeaseQuery):
+            if isinstance(message, LeaseQuery) and message in self._early_lease_messages:
+                self.catch_up(message.sender, now)  # the keeper repeats itself, so the decision is overdue
             self._early_lease_messages.append(message)
         else:
             self._context.stats["late_lease"] += 1
