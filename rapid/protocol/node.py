@@ -207,8 +207,8 @@ class Node:
         if isinstance(state, Membership):
             state.epoch.on_ended(node_ids)
             state.follow(self._parts.monitor.ended(node_ids), now)
-        elif state.attempt is not None and state.attempt.former is not None:
-            state.attempt.former.record_ended(node_ids)
+        elif state.attempt is not None:
+            state.attempt.record_ended(node_ids)
         settle(self._parts, now)
 
     def listed(self, addresses: Sequence[Endpoint], asked_at: float, now: float) -> None:

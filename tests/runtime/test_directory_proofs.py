@@ -124,6 +124,18 @@ def test_members_that_start_together_have_one_worker_at_once(tmp_path, seed):
     tell(story, tmp_path, seed=seed)
 
 
+def test_a_joiner_founds_a_cluster_as_soon_as_the_one_that_it_has_asked_has_ended(tmp_path):
+    async def story(shop):
+        old = await shop.start(1)
+        shop.network.suspend(await shop.network.add(votes=False, **shop.options))  # it delays the admission
+        joining = asyncio.create_task(shop.add())
+        await asyncio.sleep(1)
+        await shop.kill(old)
+        await asyncio.wait_for(joining, 4)
+
+    tell(story, tmp_path)
+
+
 def test_another_service_in_the_directory_delays_nobody(tmp_path):
     async def story(shop):
         await shop.network.add(**shop.options | {"cluster_name": "blog"})

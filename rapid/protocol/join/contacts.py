@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Container, Hashable, Sequence
 from math import inf
 from typing import NamedTuple, TypeVar
 
-from rapid.overlay.member import ClusterId, Endpoint, Member
+from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.messages import JoinReply, JoinStatus
 from rapid.settings import Settings
 
@@ -59,6 +59,8 @@ class Contacts:
         self._living: dict[ClusterId, float] = {}
         """For each cluster heard of, the time until which this process must not found another. -inf marks a
         cluster that can never have a quorum again."""
+        self._informants: dict[ClusterId, dict[tuple[Endpoint, NodeId], None]] = {}
+        """The members that have answered for each of the latest clusters."""
         self._remembered: tuple[Endpoint, float] | None = None
         """The last voter that reported a cluster in its state file, and when that report expires."""
         self._named: dict[Endpoint, None] = {}
@@ -143,6 +145,19 @@ class Contacts:
             return
         _remember(self._clusters, (reply.cluster_id,), TRUSTED_LIMIT)
         self.lives(reply.cluster_id, now)
+        self._informants = {cluster: self._informants.get(cluster, {}) for cluster in self._clusters}
+        if reply.node_id is not None:
+            _remember(self._informants[reply.cluster_id], ((reply.sender, reply.node_id),), NAMED_LIMIT)
+
+    def record_ended(self, node_ids: Container[NodeId]) -> None:
+        """Stop waiting for a cluster once the seeds that have answered for it have provably ended."""
+        for cluster_id, members in self._informants.items():
+            ended = [member for member in members if member[1] in node_ids]
+            for member in ended:
+                del members[member]
+            is_gone = bool(ended) and not any(endpoint in self.next_seeds for endpoint, _ in members)
+            if is_gone and self._living.get(cluster_id) != -inf:
+                self._living.pop(cluster_id, None)
 
     def lives(self, cluster_id: ClusterId, now: float) -> None:
         """Record that this cluster has members, which postpones founding another."""

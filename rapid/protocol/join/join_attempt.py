@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import replace
 from math import inf
 
-from rapid.overlay.member import ClusterId, Endpoint, Member
+from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.context import Context
 from rapid.protocol.join.contacts import NO_TRUSTED_CLUSTERS, Contacts, TrustedClusters, not_admitted
 from rapid.protocol.join.founding import Founding
@@ -178,6 +178,12 @@ class JoinAttempt:
     def expects(self, sender: Endpoint) -> bool:
         """Return whether an answer of this peer is expected."""
         return self._contacts.expects(sender) or self._asking.awaits(sender)
+
+    def record_ended(self, node_ids: Container[NodeId]) -> None:
+        """Take the proof that these processes have ended for good."""
+        self._contacts.record_ended(node_ids)
+        if self.former is not None:
+            self.former.record_ended(node_ids)
 
     def probed(
         self, sender: Endpoint, cluster_id: ClusterId | None, size: int, now: float, *, as_seed: bool = False

@@ -242,3 +242,27 @@ def test_only_the_last_clusters_that_have_ended_are_remembered() -> None:
         mine.answered(reply(JoinStatus.NOT_A_MEMBER, cluster_id), 0.0)
     mine.lives(ended[0], 0.0)
     assert mine.cluster_until > 0
+
+
+def test_a_cluster_postpones_founding_only_until_the_seeds_that_answered_for_it_have_ended() -> None:
+    mine, ids = contacts(0, 1, 2), {number: NodeId(bytes([number]) * 16) for number in (1, 2, 3)}
+    for number, node_id in ids.items():  # the third is no seed, like a process that only sends
+        mine.answered(JoinReply(at(number), JoinStatus.SAFE_TO_JOIN, HERE, 1, (), node_id=node_id), 0.0)
+    mine.answered(reply(JoinStatus.SAFE_TO_JOIN, ELSEWHERE, at(4)), -1.0)
+    for ended in ((), (ids[1],)):
+        mine.record_ended(ended)
+        assert mine.cluster_until == CLUSTER_MEMORY
+    mine.record_ended((ids[1], ids[2]))
+    assert mine.cluster_until == CLUSTER_MEMORY - 1, "the other cluster lives on"
+    mine.lives(HERE, 1.0)
+    mine.record_ended((ids[1], ids[2]))
+    assert mine.cluster_until == CLUSTER_MEMORY + 1, "another member has spoken since"
+
+
+def test_a_cluster_without_a_quorum_for_good_stays_so_when_its_members_end() -> None:
+    mine = contacts(0, 1)
+    mine.answered(JoinReply(at(1), JoinStatus.SAFE_TO_JOIN, HERE, 1, (), node_id=ME.node_id), 0.0)
+    mine.answered(reply(JoinStatus.NOT_A_MEMBER, HERE), 0.0)
+    mine.record_ended((ME.node_id,))
+    mine.lives(HERE, 1.0)
+    assert mine.cluster_until == -inf
