@@ -61,7 +61,7 @@ class Lease:
     @property
     def valid(self) -> bool:
         """Whether the lease is valid now."""
-        return self.remaining > 0
+        return self._until() > self._clock()
 
     def check(self) -> None:
         """Raise :class:`LeaseLost` unless the lease is valid now."""

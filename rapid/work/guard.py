@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from dataclasses import dataclass
 from typing import Any, Protocol
 
 from rapid.runtime.lease import Lease
 from rapid.work import steps
-from rapid.work.steps import Result, Task, guards
+from rapid.work.steps import Result, Step, Task, guards
 
 CANCELLATION_TURNS = 8
 """Turns of the event loop in which a cancellation reaches a task from its parent."""
@@ -67,7 +67,7 @@ class Watch:
     swallowed: int = 0
     """How many cancellations it was found to have swallowed."""
     may_step: bool = False
-    held_step: Callable[[], object] | None = None
+    held_step: Step | None = None
     is_reported: bool = False
 
     @property
@@ -100,6 +100,17 @@ class Guard:
         StateError: The running event loop cannot be guarded.
     """
 
+    # in the class, because each lock makes a guard
+    is_over = False
+    """Whether the rule is in force."""
+    is_replaced = False
+    """Whether the work starts anew under another guard, so that no renewal counts for this one."""
+    _is_stopped = _is_closed = _is_holding = _has_overrun = _insists = False
+    _is_active = True
+    _functions = _turns = 0
+    _deadline: asyncio.TimerHandle | None = None
+    _hold_limit: asyncio.TimerHandle | None = None
+
     def __init__(self, lease: Lease, work: Work, *, cancel_tasks: bool) -> None:
         self._lease = lease
         self._work = work
@@ -107,16 +118,6 @@ class Guard:
         self._loop = asyncio.get_running_loop()
         steps.intercept_steps(self._loop)
         self._watches: dict[Task, Watch] = {}
-        self._functions = 0
-        self.is_over = False
-        """Whether the rule is in force."""
-        self.is_replaced = False
-        """Whether the work starts anew under another guard, so that no renewal counts for this one."""
-        self._is_stopped = self._is_closed = self._is_holding = self._has_overrun = self._insists = False
-        self._is_active = True
-        self._turns = 0
-        self._deadline: asyncio.TimerHandle | None = None
-        self._hold_limit: asyncio.TimerHandle | None = None
 
     @property
     def has_lease(self) -> bool:
@@ -129,12 +130,12 @@ class Guard:
         watch = self._watches[task] = Watch(task, is_function=True, handled_before=sys.exception())
         self._functions += 1
         guards.set((*guards.get(), self))
-        self._loop.call_soon(self._check_step)  # the present step has not passed the guard
         return watch
 
     def leave(self, watch: Watch) -> None:
         # not by a token: locks may be released in any order, and a dropped coroutine ends in any context
-        guards.set(tuple(guard for guard in guards.get() if guard is not self))
+        found = guards.get()
+        guards.set(() if found == (self,) else tuple(guard for guard in found if guard is not self))
         if self._watches.pop(watch.task, None):
             self._functions -= 1
         if self._is_holding and not self._loop.is_closed():
@@ -159,6 +160,8 @@ class Guard:
 
     def end_tasks(self) -> list[Task]:
         """Cancel the tasks that must end with the work, whose functions have ended, and return them."""
+        if not self._watches:
+            return []
         tasks = [task for task, watch in self._watches.items() if watch.must_end and not task.done()]
         if tasks:
             self.stop()
@@ -198,7 +201,7 @@ class Guard:
                 watch.is_clean_up = parent.is_clean_up or (self._is_stopped and parent.steps_in_clean_up)
         return True
 
-    def admit(self, task: Task, retry: Callable[[], object]) -> bool:
+    def admit(self, task: Task, step: Step) -> bool:
         if not self.is_over:
             if self._lease.valid:
                 return True
@@ -209,7 +212,7 @@ class Guard:
         if watch.may_step or (watch.is_clean_up and self._functions):
             return True
         if not (watch.is_function or watch.has_heard) and self._is_holding:
-            self._hold(watch, retry)
+            self._hold(watch, step)
             return False
         if (watch.is_function or watch.has_heard or watch.must_end) and not watch.is_cleaning_up:
             # asyncio throws the error instead of the step. Timeouts and task groups need a real cancellation
@@ -227,12 +230,13 @@ class Guard:
             self._functions -= watch.is_function
         if self.is_over:
             self._review_without_lease(watch, was_told=was_told)
-        else:
-            self._check_step(has_stepped=True)
+        elif not self._lease.valid:  # the step has outlasted the lease
+            self._lapse()
+            self.report_overrun()
 
-    def _check_step(self, *, has_stepped: bool = False) -> None:
-        """Report a step that has outlasted the lease."""
-        if (has_stepped or self._functions) and not (self.is_over or self._lease.valid):
+    def review_first_step(self) -> None:
+        """Do the same after the step that has called :meth:`enter`, which has not passed the guard."""
+        if self._functions and not (self.is_over or self._lease.valid):
             self._lapse()
             self.report_overrun()
 
@@ -305,8 +309,8 @@ class Guard:
 
     # the tasks that the functions have started
 
-    def _hold(self, watch: Watch, retry: Callable[[], object]) -> None:
-        watch.held_step = retry
+    def _hold(self, watch: Watch, step: Step) -> None:
+        watch.held_step = step
         self._release_soon()
         if self._hold_limit is None:  # the clean-up of a function may need this task
             self._hold_limit = self._loop.call_later(self._work.duration, self._end_hold)
@@ -378,9 +382,9 @@ class Guard:
             self._release(watch)
 
     def _release(self, watch: Watch) -> None:
-        if (retry := watch.held_step) is not None:
+        if (step := watch.held_step) is not None:
             watch.held_step, watch.may_step = None, True
-            retry()
+            step.retry()
 
 
 def create_guarded_task(

@@ -37,8 +37,8 @@ class StepGuard(Protocol):
     def watches(self, task: Task, *, is_being_created: bool) -> bool:
         """Take note of a task, and return whether to be asked about its steps."""
 
-    def admit(self, task: Task, retry: Callable[[], object]) -> bool:
-        """Return whether the step runs now. Otherwise the guard must call ``retry`` later."""
+    def admit(self, task: Task, step: Step) -> bool:
+        """Return whether the step runs now. Otherwise the guard must retry it later."""
 
     def review(self, task: Task) -> None:
         """Look at a task whose step has just run."""
@@ -106,7 +106,7 @@ class _Gate:
                 # only a wake-up has an argument: the future that was awaited
                 watching = [guard for guard in found if guard.watches(task, is_being_created=not args)]
                 if watching:
-                    callback = _Step(task, callback, context, watching)
+                    callback = Step(task, callback, context, watching)
         return self._call_soon(callback, *args, context=context)
 
     def create_task(self, coro: Any, **options: Any) -> Task:
@@ -137,10 +137,10 @@ class _Gate:
             self.problem = "a coroutine does not show which exception it handles"
 
 
-class _Step:
+class Step:
     """One step of a task. Like the step itself, it names the task for asyncio's debug mode."""
 
-    __slots__ = ("__self__", "_callback", "_context", "_guards")
+    __slots__ = ("__self__", "_args", "_callback", "_context", "_guards")
 
     def __init__(
         self, task: Task, callback: Callable[..., object], context: Context, guards: list[StepGuard]
@@ -151,16 +151,19 @@ class _Step:
         self._guards = guards
 
     def __call__(self, *args: Any) -> None:
-        task = self.__self__
-        retry = partial(task.get_loop().call_soon, self._callback, *args, context=self._context)
+        task, self._args = self.__self__, args
         for guard in self._guards:
-            if not guard.admit(task, retry):
+            if not guard.admit(task, self):
                 return
         try:
             self._callback(*args)
         finally:
             for guard in self._guards:
                 guard.review(task)
+
+    def retry(self) -> None:
+        """Schedule the step again, past all of its guards."""
+        self.__self__.get_loop().call_soon(self._callback, *self._args, context=self._context)
 
 
 class _Probe:
@@ -172,7 +175,7 @@ class _Probe:
     def watches(self, task: Task, *, is_being_created: bool) -> bool:
         return True
 
-    def admit(self, task: Task, retry: Callable[[], object]) -> bool:
+    def admit(self, task: Task, step: Step) -> bool:
         self.steps += 1
         return True
 

@@ -818,7 +818,7 @@ async def test_an_interpreter_that_cannot_be_guarded_is_refused(network, broken,
     async with rapid.locks(member) as locks:
         await network.until(lambda: any(block.running for block in member.work))
         if broken == "steps":
-            monkeypatch.setattr(steps, "_Step", lambda task, callback, *_: callback)
+            monkeypatch.setattr(steps, "Step", lambda task, callback, *_: callback)
         else:
             monkeypatch.setattr(steps, "is_cleaning_up", lambda *_: False)
         with pytest.raises(rapid.StateError, match="cannot be guarded"):
