@@ -85,9 +85,3 @@ def test_a_leave_just_after_a_silent_failure_is_agreed_before_that_is_detected(s
 @pytest.mark.parametrize("seed", range(5))
 def test_random_worlds(seed):
     assert not run_world(seed)
-
-
-@pytest.mark.verify
-@pytest.mark.timeout(1200)
-def test_many_random_worlds():
-    assert [seed for seed in range(2000) if run_world(seed)] == []

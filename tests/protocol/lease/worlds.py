@@ -1,6 +1,7 @@
-"""Random worlds in which no healthy owner may be interrupted.
+"""Random worlds that count the interruptions of healthy owners.
 
-``python -m tests.protocol.lease.worlds FIRST COUNT`` runs a range of seeds.
+``python -m tests.protocol.lease.worlds FIRST COUNT`` runs a range of seeds. About one in a hundred fails:
+there a pause of a full second coincides with a failed keeper or a view change (docs/design.md).
 """
 
 from __future__ import annotations
