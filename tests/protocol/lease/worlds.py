@@ -1,7 +1,8 @@
 """Random worlds that count the interruptions of healthy owners.
 
 ``python -m tests.protocol.lease.worlds FIRST COUNT`` runs a range of seeds. About one in a hundred fails:
-there a pause of a full second coincides with a failed keeper or a view change (docs/design.md).
+there a pause of a full second coincides with a failed keeper or a view change, or 12 of 25 voters fail
+(docs/design.md).
 """
 
 from __future__ import annotations
