@@ -155,12 +155,16 @@ _FAILURE_REMEDIES = {
     Failure.REFUSED: "No process listens there. Start it again, or check the address.",
     Failure.SILENT: "The host is down, the process is suspended, or a firewall keeps this command out.",
     Failure.TLS: (
-        "Give this command the members' secret or certificates. If they use no TLS, give it neither, and"
-        " unset RAPID_SECRET."
+        "Give this command the members' secret or certificates; during a rotation, both secrets. If they use"
+        " no TLS, give it neither, and unset RAPID_SECRET. An HTTP port fails in the same way."
     ),
     Failure.BUSY: "Another client asks it more than ten times a second. Try again.",
     Failure.INVALID: "Give the address that the member listens on, not that of an HTTP port.",
 }
+_OTHER_TLS_REMEDY = (
+    "Other members accept this command, so compare the secret or certificates there with theirs, and look for"
+    " 'certificates rejected' in the log there. During a rotation, finish the step on all members."
+)
 
 
 def _silent_addresses(facts: _Facts) -> Iterator[Finding]:
@@ -173,12 +177,9 @@ def _silent_addresses(facts: _Facts) -> Iterator[Finding]:
             text = f"The state of {list_some(addresses)} is unknown: releases up to 0.3.0 cannot be asked."
             yield Finding("older_release", False, text)
         elif failure is not None:
-            yield Finding(
-                "no_answer",
-                True,
-                f"No status from {list_some(addresses)}: {error}.",
-                _FAILURE_REMEDIES[failure],
-            )
+            is_odd_one = failure is Failure.TLS and facts.reports
+            remedy = _OTHER_TLS_REMEDY if is_odd_one else _FAILURE_REMEDIES[failure]
+            yield Finding("no_answer", True, f"No status from {list_some(addresses)}: {error}.", remedy)
 
 
 def _links(facts: _Facts) -> Iterator[Finding]:

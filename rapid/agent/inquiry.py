@@ -96,6 +96,7 @@ async def inquire(transport: Transport, given: Iterable[Endpoint], seconds: floa
 
     Besides the views, it follows seeds, other clusters and failed members: a second cluster or an evicted
     member is in no view of the first. Those are only in the result if they answer with the same cluster name.
+    So is a seed whose TLS differs: a replica with the wrong secret shows nowhere else.
     """
     inquiry = _Inquiry(transport, seconds)
     async with inquiry.tasks:
@@ -157,12 +158,18 @@ class _Inquiry:
 def _select(answers: list[Answer]) -> list[Answer]:
     """Keep one answer for each process, if possible that at its own address, and drop the failed leads."""
     advertised = {one.report["endpoint"] for one in answers if one.report and one.is_given}
+    seeds = {seed for one in answers if one.report for seed in one.report["seeds"]}
     found: dict[str, Answer] = {}
     for answer in sorted(
         answers, key=lambda one: one.report is None or one.report["endpoint"] != one.address
     ):
         if answer.report is not None:
             found.setdefault(answer.report["node_id"], answer).is_given |= answer.is_given
-        elif answer.is_given or answer.is_member or answer.address in advertised:
+        elif (
+            answer.is_given
+            or answer.is_member
+            or answer.address in advertised
+            or (answer.failure is Failure.TLS and answer.address in seeds)
+        ):
             found[answer.address] = answer
     return sorted(found.values(), key=lambda one: natural(one.address))

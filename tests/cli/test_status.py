@@ -76,6 +76,49 @@ async def test_members_under_a_secret_answer_only_who_has_it(status, monkeypatch
         assert (code, "the secrets differ" in said) == (3, True)
 
 
+@pytest.mark.parametrize("has_secret", [True, False])
+async def test_a_seed_with_another_secret_is_found_and_blamed(status, monkeypatch, has_secret):
+    secret = secrets.token_hex(32)
+    monkeypatch.setenv("RAPID_SECRET", secret)
+    odd_tls = rapid.TLS.from_secret(secrets.token_hex(32)) if has_secret else None
+    tls = rapid.TLS.from_secret(secret)
+    async with members(1, tls=odd_tls) as (odd,), members(1, tls=tls) as (a,):
+        seeds = [a.endpoint, odd.endpoint, f"127.0.0.1:{free_port()}"]  # a stopped seed is no problem
+        async with Cluster(ANY, seeds=seeds, settings=LOCAL, tls=tls):
+            code, report = await status(a.endpoint, "--json")
+        [finding] = report["findings"]
+        assert (code, finding["code"]) == (1, "no_answer")
+        assert finding["text"].startswith(f"No status from {odd.endpoint}: ")
+        assert "Other members accept" in finding["remedy"]
+        assert "Give this command the members' secret" in (await status(odd.endpoint))[1]
+
+
+async def test_each_step_of_a_rotation_can_be_checked_as_the_manual_says(status, monkeypatch, tmp_path):
+    old, new = secrets.token_hex(32), secrets.token_hex(32)
+
+    def write(name, *listed):
+        (tmp_path / "next").write_text("\n".join(listed))
+        return (tmp_path / "next").replace(tmp_path / name)
+
+    async def refusing(*listed):
+        monkeypatch.setenv("RAPID_SECRET", ",".join(listed))
+        rows = (await status(a.endpoint, b.endpoint, "--json"))[1]["members"]
+        return {row["address"] for row in rows if row["failure"] == "tls"}
+
+    one, two = (rapid.TLS.from_secret_file(write(name, old)) for name in "ab")
+    async with (
+        Cluster(ANY, settings=LOCAL, tls=one) as a,
+        Cluster(ANY, seeds=[a.endpoint], settings=LOCAL, tls=two) as b,
+    ):
+        for step, check in (((old, new), (new, old)), ((new, old), (new,))):
+            write("a", *step)
+            assert await refusing(*check) == {str(b.endpoint)}
+            write("b", *step)
+            assert await refusing(*check) == set()
+        write("a", new)
+        assert await refusing(old, new) == {str(a.endpoint)}
+
+
 async def test_a_member_answers_before_it_joins_and_while_its_loop_is_blocked(capsys):
     cluster = Cluster(ANY, settings=LOCAL)
     try:
