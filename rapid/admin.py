@@ -173,6 +173,7 @@ class _Routes(routes.Admin):
 
     # a server ends only after its last response, so an endless one would hold up the application's shutdown
     stream_seconds = 5.0
+    outlives_member = True
 
     def __init__(self, cluster: Cluster, access: AdminAccess, counts: Counter[str]) -> None:
         recorder, control = _find_recorder(cluster), MemberControl(cluster, counts)

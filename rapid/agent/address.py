@@ -44,8 +44,16 @@ class AdminUrl(NamedTuple):
 
 
 def admin_url(text: str) -> AdminUrl:
-    """Parse an address as :func:`admin_endpoint` does, or any URL. Raises :class:`EndpointError`."""
-    url = re.fullmatch(r"(?is)(https?)://([^/?#]*)([^?#]*).*", unquote(text))
+    """Parse an address as :func:`admin_endpoint` does, or any URL, with or without ``http://``.
+
+    Raises :class:`EndpointError`, which does not repeat a password.
+    """
+    typed = unquote(text)
+    if re.match(r"(\w+://)?[^/?#]*@", typed):
+        raise EndpointError("invalid address: it has a user or password; give the token in RAPID_ADMIN_TOKEN")
+    if re.match(r"[^/?#]*:\d+/", typed):
+        typed = f"http://{typed}"
+    url = re.fullmatch(r"(?is)(https?)://([^/?#]*)([^?#]*).*", typed)
     if url is None:
         return AdminUrl(admin_endpoint(text))
     is_secure, host = url[1].lower() == "https", url[2]

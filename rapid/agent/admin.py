@@ -86,6 +86,8 @@ class Admin:
 
     stream_seconds = inf
     """The time after which an event stream ends, and has its client resume it."""
+    outlives_member = False
+    """Whether the process goes on after its member has left."""
 
     def __init__(
         self,
@@ -273,7 +275,8 @@ class Admin:
     async def leave(self, request: Request) -> Response:
         endpoint = self._describe_self()["endpoint"]
         await self._member.leave()
-        return JSONResponse({"left": True, "endpoint": endpoint})
+        process = {"process_runs": True} if self.outlives_member else {}
+        return JSONResponse({"left": True, "endpoint": endpoint, **process})
 
     async def release_seat(self, request: Request) -> Response:
         if (endpoint := await _read_text(request, "endpoint")) is None:

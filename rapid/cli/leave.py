@@ -23,7 +23,10 @@ def run(args: argparse.Namespace) -> int:
 
     def leave(agent: remote.AgentClient) -> None:
         answer = agent.post("/leave")
-        left = f"{answer['endpoint']} has left the cluster, and its agent ends"
+        then = (
+            "its process still runs: restart it to rejoin" if answer.get("process_runs") else "its agent ends"
+        )
+        left = f"{answer['endpoint']} has left the cluster, and {then}"
         print(json.dumps(answer) if args.json else printable(left))
 
     return remote.talk("leave", args, leave)

@@ -76,6 +76,8 @@ def _describe_work(blocks: list[remote.Answer] | None) -> str:
         return "no answer"
     parts = []
     for block in blocks:
+        if block["kind"] == "locks" and not block["items"]:
+            continue
         text = _title(block)
         if block["kind"] != "singleton":
             names = [quoted(name) for name in sorted(block["sample"], key=natural)[:NAMED]]
@@ -112,6 +114,10 @@ def _list_problems(view: remote.Answer) -> list[str]:
 
 
 def _title(block: remote.Answer) -> str:
+    from rapid.runtime.survey import LOCKS_PREFIX  # it loads asyncio, which a cluster without work can spare
+
+    if block["name"].startswith(LOCKS_PREFIX):
+        return f"grantor of {quoted(block['name'].removeprefix(LOCKS_PREFIX) or 'locks')}"
     return quoted(block["name"] or block["kind"])
 
 

@@ -116,7 +116,13 @@ class AgentClient:
             with connection.getresponse() as response:
                 yield response
         except TimeoutError:
-            raise Unreachable(f"timed out after {timeout:g} s waiting for the agent at {self.at}") from None
+            hint = (
+                "; a mounted Admin is silent while its application starts or its event loop is blocked. Ask"
+                " another replica, or run 'rapid status' on a member's own port"
+            ) * bool(self._prefix)
+            raise Unreachable(
+                f"timed out after {timeout:g} s waiting for the agent at {self.at}{hint}"
+            ) from None
         except (OSError, UnicodeError) as problem:
             reason = getattr(problem, "strerror", None) or problem
             raise Unreachable(
@@ -141,16 +147,20 @@ class AgentClient:
             answer = json.loads(response.read())
         except ValueError:
             self._raise_foreign(response.status)
-        if not isinstance(answer, dict):
+        # an application's own "not found" may be JSON too, but ours always has an error
+        if not isinstance(answer, dict) or (response.status == 404 and "error" not in answer):
             self._raise_foreign(response.status)
         if response.status != 200:
             raise Refused(str(answer.get("error", answer)))
         return answer
 
     def _raise_foreign(self, status: int) -> Never:
-        raise Unreachable(
-            f"{self.at} is not the admin endpoint of an agent: it answered {status} without a JSON object"
+        detail = (
+            "; for an application's Admin, add the path at which it is mounted"
+            if status == 404
+            else " without a JSON object"
         )
+        raise Unreachable(f"{self.at} is not the admin endpoint of an agent: it answered {status}{detail}")
 
 
 def configure(parser: argparse.ArgumentParser) -> None:

@@ -114,6 +114,35 @@ async def test_why_locks_and_force_new_cluster_work_under_a_prefix(command, monk
         assert (status, "no admin endpoint under /oops/rapid" in said) == (3, True)
 
 
+async def test_a_mistyped_url_works_or_is_explained(command):
+    async with Cluster(ANY, settings=LOCAL) as cluster, mounted(Admin(cluster)) as url:
+        assert (await command(url.removeprefix("http://"), "members"))[0] == 0
+        status, said = await command(url.removesuffix(PREFIX), "members")
+        assert (status, "the path at which it is mounted" in said) == (3, True)
+        for start in ("http://me:hunter2@", "me:hunter2@", "https://hunter2@"):
+            status, said = await command(url.replace("http://", start), "members")
+            assert (status, "RAPID_ADMIN_TOKEN" in said, "hunter2" in said) == (2, True, False)
+
+
+async def test_a_timeout_names_the_blocked_loop_and_what_still_answers(command, monkeypatch):
+    monkeypatch.setattr("rapid.cli.remote.ANSWER_TIMEOUT", 0.05)
+    with socket.create_server(("127.0.0.1", 0)) as blocked:  # only the kernel accepts
+        status, said = await command(f"http://127.0.0.1:{blocked.getsockname()[1]}{PREFIX}", "locks")
+    assert (status, "event loop" in said, "'rapid status'" in said) == (3, True, True)
+
+
+async def test_members_names_the_grantor_and_leave_says_that_the_process_stays(command, monkeypatch):
+    monkeypatch.setenv("RAPID_ADMIN_TOKEN", "key")
+    async with Cluster(ANY, settings=LOCAL) as cluster, mounted(Admin(cluster, token="key")) as url:
+        async with rapid.locks(cluster) as locks:
+            # another application, because each keeps its survey for a while
+            async with locks.hold("invoice"), Admin(cluster).serve(0) as other:
+                assert "locks: 1 of 1 (invoice)" in (await command(other, "members"))[1]
+            assert (await command(url, "members"))[1].endswith("  grantor of locks\n")
+        status, said = await command(url, "leave")
+        assert (status, "agent ends" in said, "process still runs" in said) == (0, False, True)
+
+
 @pytest.mark.parametrize("way", ["mounted", "served"])
 async def test_without_a_token_every_command_is_off_also_on_loopback(way, command, monkeypatch):
     monkeypatch.setenv("RAPID_ADMIN_TOKEN", "any")
@@ -132,6 +161,19 @@ async def test_without_a_token_every_command_is_off_also_on_loopback(way, comman
                 assert (status, "commands are disabled" in said) == (1, True)
             assert (await command(url, "members"))[0] == 0
         assert (cluster.view.version, cluster.status.is_ready) == (1, True)
+
+
+@pytest.mark.parametrize("way", ["mounted", "served"])
+async def test_a_command_needs_the_whole_token_also_on_loopback(way, command, monkeypatch):
+    async with Cluster(ANY, settings=LOCAL) as cluster:
+        admin = Admin(cluster, token="key")
+        async with mounted(admin) if way == "mounted" else admin.serve(0) as url:
+            for token in ("", "ke", "keys", "KEY"):
+                monkeypatch.setenv("RAPID_ADMIN_TOKEN", token)
+                status, said = await command(url, "update", "--metadata", "a=b")
+                assert (status, "wrong or missing token" in said, cluster.me.metadata) == (1, True, {})
+            monkeypatch.setenv("RAPID_ADMIN_TOKEN", "key")
+            assert (await command(url, "update", "--metadata", "a=b"))[0] == 0
 
 
 def test_a_blocking_member_is_served_before_its_start_and_after_its_end(monkeypatch):
