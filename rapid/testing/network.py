@@ -173,13 +173,16 @@ class Network:
         began = loop.time()
         while not (result := condition()):
             if timeout is not None and loop.time() - began >= timeout:
-                members = ", ".join(map(repr, self._clusters)) or "none"
+                members = ", ".join(self._describe_members()) or "none"
                 raise WaitTimeout(f"the condition did not hold within {timeout} s; members: {members}")
             await asyncio.sleep(POLL_INTERVAL)
         if asyncio.iscoroutine(result):  # it is true whatever it would return
             result.close()
             raise SettingsError("condition", "it returned a coroutine; give a plain function")
         return result
+
+    def _describe_members(self) -> Iterable[str]:
+        return map(repr, self._clusters)
 
     async def close(self) -> None:
         """Close the members that this network has started, and give up its addresses. Idempotent."""

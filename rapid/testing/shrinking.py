@@ -120,9 +120,8 @@ def _format_report(seed: int, calls: Sequence[Sequence[Fault]], total: int, *, i
     if not count:
         return f"it fails without any of its {total} faults: pass faults=[] to inject_faults() to see that"
     limit = "" if is_complete else f" (the search stopped after {RUNS} runs)"
-    lines = [
-        f"it still fails with {count} of its {total} faults{limit}; for a directed test, use seed {seed}"
-    ]
+    directed = f"for a directed test, use @virtual(seeds=[{seed}])"
+    lines = [f"it still fails with {count} of its {total} faults{limit}; {directed}"]
     for number, faults in enumerate(calls, 1):
         which = f"call {number} of " if len(calls) > 1 else ""
         lines += [f"and add to {which}inject_faults():", "    faults=["]

@@ -178,6 +178,16 @@ class VirtualHosts(Network):
         """A hash of the timeline and of the time and size of each frame. Equal runs have equal ones."""
         return self._timeline.digest()
 
+    def _describe_members(self) -> Iterable[str]:
+        """Describe each host's member, also one that a program has created."""
+        for host in self._wires.hosts.values():
+            if (status := host.process.read_status()) is not None:
+                view = status.view and f"{status.view.size} in view {status.view.version}"
+                facts = ", ".join(filter(None, [str(status.state), view, status.reason]))
+                yield f"{host.machine.name} ({facts})"
+            elif host in self._programs:
+                yield f"{host.machine.name} (no member)"
+
     def _check_task(self, task: asyncio.Task[Any]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             self._scheduler.fail(error)

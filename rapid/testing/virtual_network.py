@@ -24,7 +24,7 @@ from rapid.testing.network import Located, Network, each_of
 from rapid.testing.recovery import await_health
 from rapid.testing.shrinking import Attempt, shrink_failure
 from rapid.testing.virtual_faults import VirtualFaults, require_positive
-from rapid.testing.web_server import Application, WebServer
+from rapid.testing.web_server import Application, WebServer, require_factory
 
 Result = TypeVar("Result")
 
@@ -144,7 +144,7 @@ class VirtualNetwork(VirtualFaults, Network):
             options: Further arguments of :class:`rapid.Cluster`.
         """
         require_whole("count", count, 1)
-        require_callable("create_app", create_app, "a function that takes the function for its member")
+        require_factory(create_app)
         addresses, servers = [self.address() for _ in range(count)], []
         for address in addresses:
             state = self._locate_state(self._host(address)) if durable else None

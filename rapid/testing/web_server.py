@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import TYPE_CHECKING, Any
 
-from rapid.errors import StateError
+from rapid.arguments import require_callable
+from rapid.errors import SettingsError, StateError
 from rapid.testing.programs import Program
 
 if TYPE_CHECKING:
@@ -16,6 +18,16 @@ Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 Application = Callable[[Message, Receive, Send], Awaitable[None]]
+
+
+def require_factory(create_app: Callable[..., object]) -> None:
+    """Raise :class:`SettingsError` unless it takes one argument. An application itself is callable too."""
+    expected = "a function create_app(member) that returns a new application for each replica"
+    require_callable("create_app", create_app, expected)
+    try:
+        inspect.signature(create_app, follow_wrapped=False).bind(None)
+    except TypeError as error:
+        raise SettingsError("create_app", f"expected {expected}, not {create_app!r}: {error}") from None
 
 
 class WebServer(Program):

@@ -12,6 +12,7 @@ import httpx2
 import pytest
 from fastapi import Depends, FastAPI, Request, WebSocket
 
+import rapid
 from rapid.integrations import fastapi
 from rapid.integrations.asgi import ShardMiddleware
 from rapid.testing import LeftSimulation, Network, VirtualNetwork, virtual
@@ -163,3 +164,27 @@ def test_random_deployments_keep_saved_state_and_find_a_missing_save() -> None:
     with pytest.raises(AssertionError) as failure:
         count_through_deployments(saves=False)
     assert "it still fails with 1 of its" in failure.value.__notes__[-1]
+    assert "@virtual(seeds=[0])" in failure.value.__notes__[-1]  # seeds=0 would be a count
+
+
+@virtual
+async def test_a_wait_in_vain_describes_the_members_of_all_programs(network) -> None:
+    async def main(address):
+        async with rapid.Cluster(address):
+            await asyncio.Event().wait()
+
+    _, second = await network.serve(2, create_app)
+    network.launch(main)
+    await network.add()
+    await network.crash(second)
+    with pytest.raises(rapid.WaitTimeout) as failure:
+        await network.until(lambda: False, 30)
+    for part in ("m1 (quorum_lost", "m2 (no member)", "m3 (healthy, 1 in view 1)", "m4 (healthy"):
+        assert part in str(failure.value)
+
+
+@pytest.mark.parametrize("wrong", [FastAPI(), lambda: FastAPI(), lambda member, database: FastAPI()])
+@virtual
+async def test_serve_refuses_anything_but_a_function_of_the_member(network, wrong) -> None:
+    with pytest.raises(rapid.SettingsError, match=r"create_app: .*create_app\(member\)"):
+        await network.serve(3, wrong)
