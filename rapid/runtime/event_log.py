@@ -32,6 +32,10 @@ from rapid.views.view import View, ViewChange, ViewGap
 NAMES_LIMIT = 20
 """The most members named in one log entry. Only the number of the others is given."""
 QUORUM_REMEDY = "repair the network or restart the missing voters; 'rapid status' asks all members"
+WITNESS_REMEDY = (
+    "this member continues by itself once the witness has not listed the missing voters for {wait:g} s; "
+    "if they stay listed, repair the network or have the platform remove them"
+)
 SECOND_CLUSTER = "two clusters were founded apart: with different seeds, or while the seeds were cut off"
 CLUSTERS_REMEDY = "give all members the same seeds and cluster_name, and restart those of the wrong cluster"
 
@@ -39,7 +43,8 @@ CLUSTERS_REMEDY = "give all members the same seeds and cluster_name, and restart
 class Lifecycle:
     """Logs the events of one member. Used on the driver's thread."""
 
-    def __init__(self) -> None:
+    def __init__(self, witness_wait: float | None = None) -> None:
+        self._remedy = QUORUM_REMEDY if witness_wait is None else WITNESS_REMEDY.format(wait=witness_wait)
         self._local = ""
         """This member's endpoint, which tells the members of one process apart."""
         self._view: View | None = None
@@ -150,7 +155,7 @@ class Lifecycle:
                 size=self._size,
                 reason=cause,
                 consequence="no member can join or be removed, and exclusive work stops",
-                remedy=QUORUM_REMEDY,
+                remedy=self._remedy,
             )
 
     def reachability_changed(self, lost: Mapping[Endpoint, str], regained: Sequence[Endpoint]) -> None:

@@ -72,6 +72,7 @@ class SelfCheck:
         self._could_work_since = inf
         """Since when the member has been healthy, and has wanted a lease."""
         self._renewed_at = -inf
+        self._logged_obstacle: str | None = None
         self._node_id: NodeId | None = None
         """The member's id in its last view. The node has another one by the time it reports an eviction."""
 
@@ -179,9 +180,16 @@ class SelfCheck:
         else:  # the state says why the member is not ready
             self._could_work_since, obstacle = inf, None
         # an outranked cluster has a line of its own in the log
-        if (obstacle is None) != (self.feed.blocked is None) and self.feed.outranked.rival is None:
+        if self._is_news(obstacle) and self.feed.outranked.rival is None:
+            self._logged_obstacle = obstacle
             self._lifecycle.work_blocked(obstacle)
         self.feed.blocked = obstacle
+
+    def _is_news(self, obstacle: str | None) -> bool:
+        """Return whether work has just stopped or resumed, or another cause has lasted for two checks."""
+        if obstacle is None or self.feed.blocked is None:
+            return obstacle != self.feed.blocked
+        return obstacle == self.feed.blocked != self._logged_obstacle
 
     def _find_obstacle(self) -> str | None:
         """Return why a healthy member's exclusive work or locks cannot be served, or None."""
