@@ -182,7 +182,7 @@ class VirtualHosts(Network):
         """Describe each host's member, also one that a program has created."""
         for host in self._wires.hosts.values():
             if (status := host.process.read_status()) is not None:
-                view = status.view and f"{status.view.size} in view {status.view.version}"
+                view = f"{status.view.size} in view {status.view.version}" if status.view else None
                 facts = ", ".join(filter(None, [str(status.state), view, status.reason]))
                 yield f"{host.machine.name} ({facts})"
             elif host in self._programs:
