@@ -78,7 +78,7 @@ class MemberRun:
         """Seconds that :meth:`retire` may take."""
         self._durable = options.state is not None
         self._translator = ChangeTranslator()
-        self._lifecycle = Lifecycle()
+        self._lifecycle = Lifecycle(options.witness_wait)
         self._failed = False
         """Whether joining has failed. If a cluster accepts the member later, the member leaves it, and the
         application is not notified."""

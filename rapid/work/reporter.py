@@ -258,9 +258,10 @@ class Reporter:
         block = self._block
         grace = LEASE_GRACE + embargo_time(block.client.settings) / CHECK_INTERVAL
         if self._lasts("lease", bool(block.owned) and not block.has_lease and not block.paused, grace):
-            reason = (
+            reason = block.client.explain(
+                "this member has no lease",
                 "no majority answers, another cluster outranks this one, or members of an older release have "
-                "another settings.lease; with a witness, see status.reason"
+                "another settings.lease",
             )
             log.report(WARNING, "exclusive work waits for a lease", block=self._name, reason=reason)
         if (view := block.view) is None:
