@@ -174,7 +174,7 @@ def _view_sizes(shown: list[Run], begin: str) -> Plot:
     figure.supylabel("members in the view", fontsize="medium")
     figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize="medium")
     notes = " A process without a view yet is at 0." * (experiment in ("bootstrap", COLD))
-    notes += " Red: the faulty member." * (experiment in FAULTS)
+    notes += " Red: views of the faulty member." * (experiment in FAULTS)
     notes += " The second dotted line marks the repair." * (begin == "struck")
     return Plot(
         render_svg(figure),

@@ -119,7 +119,7 @@ def test_each_field_of_a_schedule_record_is_read(release):
 async def test_the_files_of_a_directory_tell_who_is_a_seed_and_who_has_ended(release, tmp_path, monkeypatch):
     import fcntl
 
-    monkeypatch.setattr("rapid.runtime.directory._machine", lambda: MACHINE)
+    monkeypatch.setattr("rapid.runtime.directory.find_machine", lambda: MACHINE)
     path = shutil.copytree(RECORDED / release / "directory", tmp_path / "seeds")
     members = STORED[release]["directory"]
     with ExitStack() as stack:

@@ -221,9 +221,10 @@ async def write_seat(folder):
 
 async def write_directory(folder):
     """Keep the files with which two voters, a worker and a member of another cluster have registered."""
+    find_machine = "_machine" if rapid.__version__.startswith("0.3.") else "find_machine"
     with (
         tempfile.TemporaryDirectory() as scratch,
-        mock.patch("rapid.runtime.directory._machine", return_value=MACHINE),
+        mock.patch(f"rapid.runtime.directory.{find_machine}", return_value=MACHINE),
     ):
         async with AsyncExitStack() as stack:
             members = []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import secrets
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
@@ -22,8 +23,9 @@ GUIDE = Path(__file__).parents[2] / "docs" / "discovery.md"
 
 
 @pytest.fixture
-def guide() -> dict[str, Any]:
+def guide(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     """What the programs in the guide have defined, one after the other."""
+    monkeypatch.setenv("RAPID_SECRET", secrets.token_hex(32))
     defined: dict[str, Any] = {"__name__": "guide"}
     for program in re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), re.MULTILINE | re.DOTALL):
         exec(compile(program, GUIDE, "exec"), defined)
