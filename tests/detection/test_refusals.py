@@ -7,6 +7,7 @@ from math import inf
 
 import pytest
 
+from rapid.detection.alert import AlertReason
 from rapid.detection.edge import INITIAL_MISSES_ALLOWED
 from rapid.detection.failure_detector import ConsecutiveDetector, FailureDetectorFactory
 
@@ -197,3 +198,12 @@ def test_a_busy_observer_seldom_probes_a_subject_that_it_has_reported_for_refusa
     bench.run(30.0)
     *_, before, last = bench.sent(bench.one)
     assert last - before == pytest.approx(pause)
+
+
+def test_a_subject_that_has_provably_ended_is_faulty_once_and_without_a_probe() -> None:
+    bench = Bench()
+    bench.run(5.0)
+    edge = bench.edge(bench.one)
+    [step] = bench.monitor.ended({edge.subject.node_id})
+    assert (step.edge, edge.faulty, edge.reason) == (edge, True, AlertReason.REFUSED)
+    assert not bench.monitor.ended({edge.subject.node_id})

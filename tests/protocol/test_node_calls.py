@@ -542,3 +542,39 @@ def test_a_process_that_is_still_joining_forces_no_cluster() -> None:
     process.node.force_new_cluster(0.0)
     [rejected] = process.events(ForceNewClusterRejected)
     assert "is not a member" in rejected.reason
+
+
+@pytest.mark.parametrize("is_only", [False, True])
+def test_a_founder_gets_a_settled_lease_at_once_if_its_cluster_is_the_only_one(is_only: bool) -> None:
+    process, asked = founder(), []
+    process.node.use_lease(True, 0.0)
+    process.run(0.5)
+    for _ in range(2):
+        process.node.rule_out_rivals(lambda cluster_id: asked.append(cluster_id) or is_only, 0.5)
+    process.run(0.5)
+    assert asked == [view(process.node).cluster_id] * (2 - is_only)
+    assert [lease.settled for lease in process.events(LeaseRenewed)][-1:] == [True] * is_only
+    assert process.node.stats["embargoes_lifted"] == is_only
+
+
+def test_the_proof_of_being_alone_ends_a_look_but_no_later_embargo() -> None:
+    process = member_of(3)
+    context = process.node._context
+    context.embargo.reset(0.0, recent=True)
+    process.node.rule_out_rivals(pytest.fail, 0.0)
+    Process().node.rule_out_rivals(pytest.fail, 0.0)
+    context.absence.begin_look(0.0)
+    process.node.rule_out_rivals(lambda _: True, 0.1)
+    assert not context.absence.is_looking(0.1)
+    assert context.embargo.is_first
+
+
+def test_a_member_reports_the_subjects_that_have_provably_ended() -> None:
+    process = member_of(5)
+    subject = view(process.node).subjects(at(0))[0]
+    ended = view(process.node).member(subject).node_id
+    process.run_answered(5.0)
+    process.node.ended({ended: True}, 5.0)
+    process.run_answered(5.6)
+    assert process.reported == [subject]
+    assert process.node._context.lease.has_stopped == {ended: True}

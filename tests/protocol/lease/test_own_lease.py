@@ -290,3 +290,17 @@ def test_when_a_keeper_that_has_helped_fails_too_the_next_one_is_asked() -> None
     own = using()
     answer(own, [own.ask(10.0) for _ in range(3)][-1][1], 10.0, by=2)
     assert [own.ask(10.5)[0] for _ in range(2)] == [[KEEPERS[0], KEEPERS[2]], [KEEPERS[3]]]
+
+
+@pytest.mark.parametrize("has_stopped", [None, False, True])
+def test_only_a_member_whose_work_has_provably_ended_needs_no_wait(has_stopped: bool | None) -> None:
+    own, gone = using(), named(4)
+    own.forget_former(20.0)
+    assert (own.former_until, own.due) == (-inf, 20.0)
+    if has_stopped is not None:
+        own.has_stopped = {gone.node_id: has_stopped}
+    own.begin(VIEW, Cut.of([Removal(gone.endpoint, gone.node_id)]), 30.0)
+    assert own.former_until == (-inf if has_stopped else 30.0 + at_least(T))
+    own.use(False, 40.0)
+    own.forget_former(40.0)
+    assert own.due == inf

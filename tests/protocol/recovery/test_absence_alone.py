@@ -247,3 +247,15 @@ def test_another_cluster_knows_nothing_of_the_absence():
     assert voter.absence.may_grant(30.0)
     assert not voter.absence.on_rival(30.0)
     assert not voter.context.writes
+
+
+def test_a_voter_that_looks_grants_nothing_for_three_probe_timeouts_and_then_expects_a_rival():
+    voter, ends = Voter(), 10.0 + 3 * LAN.probe_timeout
+    assert not voter.absence.is_looking(0.0)
+    voter.absence.begin_look(10.0)
+    assert [voter.absence.is_looking(now) for now in (ends - 0.01, ends)] == [True, False]
+    assert [voter.absence.may_grant(now) for now in (ends - 0.01, ends)] == [False, True]
+    voter.absence.end_look()
+    assert voter.absence.may_grant(10.0)
+    assert not voter.absence.on_rival(10.0 + EMBARGO)
+    assert voter.absence.on_rival(9.99 + EMBARGO)

@@ -102,3 +102,14 @@ def test_a_member_that_joined_after_an_embargo_can_begin_the_next_one():
     assert new.until == -inf
     new.restart(10.0)
     assert old.adopt(new.notice(10.0), 10.0)
+
+
+def test_only_an_embargo_that_no_rival_has_prolonged_is_the_first():
+    embargo, _ = new_embargo()
+    embargo.reset(10.0, recent=True)
+    assert embargo.is_first
+    embargo.lift()
+    assert (embargo.is_first, embargo.recent, embargo.until, embargo.due) == (False, False, -inf, inf)
+    embargo.reset(10.0, recent=True)
+    embargo.restart(11.0)
+    assert not embargo.is_first

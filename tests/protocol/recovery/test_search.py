@@ -1,11 +1,14 @@
 """When members look their seeds up, and which addresses they probe."""
 
+from dataclasses import replace
 from itertools import pairwise
 from math import inf
 from random import Random
 
 import pytest
 
+from rapid.overlay.configuration import Configuration
+from rapid.protocol.lease.offers import OFFERS
 from rapid.protocol.outputs import Discover
 from rapid.protocol.recovery.search import PROBED_AT_ONCE, SCOUTS, STRAGGLER_TIME, Search
 from rapid.settings import Settings
@@ -89,6 +92,41 @@ def test_an_idle_member_looks_once_before_it_grants_a_lease(place, missing):
     assert context.absence.may_grant(0.09 + waits) == (not missing), "a seed outside gets time to answer"
     assert context.absence.may_grant(0.1 + waits)
     assert context.absence.on_rival(0.1 + waits), "a cluster that it finds may be working"
+
+
+def test_the_offer_of_another_member_makes_a_scout_look_and_search_until_it_is_withdrawn():
+    searcher = Searcher(seed_probe_interval=500.0)
+    context, idle = searcher.context, searcher.context.configuration
+    *others, worker = idle.members
+
+    def install(metadata, now):
+        context.install(
+            Configuration.of(idle.cluster_id, 2, [*others, replace(worker, metadata=metadata)], 10)
+        )
+        searcher.search.schedule(now)
+        searcher.collect(now)
+
+    install({"role": "web"}, 0.0)
+    assert not searcher.lookups
+    install({OFFERS: "[]"}, 0.0)
+    searcher.search.schedule(0.0)
+    assert not context.absence.may_grant(0.0), "the look-up has not answered yet"
+    assert len(searcher.run(10.0).lookups) > 5
+    install({}, 10.0)
+    assert max(searcher.run(100.0).lookups) < 12.0
+
+
+def test_a_look_ends_when_the_last_seed_has_joined():
+    searcher = Searcher(missing=1)
+    context, search = searcher.context, searcher.search
+    context.lease.used = True
+    search.schedule(0.1)
+    search.on_lookup(context.seeds, 0.1)
+    search.schedule(0.2)
+    assert not context.absence.may_grant(0.2)
+    context.seeds = context.seeds[1:]
+    search.schedule(0.3)
+    assert context.absence.may_grant(0.3)
 
 
 def test_a_member_without_seeds_or_in_another_cluster_has_nothing_to_look_for():
