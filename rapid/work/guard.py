@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Coroutine
-from dataclasses import dataclass
 from typing import Any, Protocol
 
 from rapid.runtime.lease import Lease
@@ -43,11 +42,9 @@ class Work(Protocol):
     def report_stray(self, task: Task, created_at: str) -> None: ...
 
 
-@dataclass(eq=False, slots=True)
 class Watch:
-    """What a guard knows of one task."""
+    """What a guard knows of one task. The defaults are in the class, because each call makes a watch."""
 
-    task: Task
     is_function: bool = False
     """Whether it runs a function of the work. Any other task may serve the whole process."""
     must_end: bool = False
@@ -69,6 +66,9 @@ class Watch:
     may_step: bool = False
     held_step: Step | None = None
     is_reported: bool = False
+
+    def __init__(self, task: Task) -> None:
+        self.task = task
 
     @property
     def is_cleaning_up(self) -> bool:
@@ -127,7 +127,8 @@ class Guard:
 
     def enter(self, task: Task) -> Watch:
         """Guard the present task as a function, until :meth:`leave`."""
-        watch = self._watches[task] = Watch(task, is_function=True, handled_before=sys.exception())
+        watch = self._watches[task] = Watch(task)
+        watch.is_function, watch.handled_before = True, sys.exception()
         self._functions += 1
         guards.set((*guards.get(), self))
         return watch
@@ -194,7 +195,8 @@ class Guard:
             creator = asyncio.current_task(self._loop) if is_being_created else None
             if creator is task:
                 return True  # it has started eagerly, and its creator is about to show it
-            watch = self._watches[task] = Watch(task, must_end=self._cancel_tasks, parent=creator)
+            watch = self._watches[task] = Watch(task)
+            watch.must_end, watch.parent = self._cancel_tasks, creator
             if is_being_created:
                 watch.created_at = steps.find_creator()
             if creator is not None and (parent := self._watches.get(creator)) is not None:

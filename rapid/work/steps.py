@@ -111,10 +111,10 @@ class _Gate:
 
     def create_task(self, coro: Any, **options: Any) -> Task:
         """Show the guards a task that starts eagerly, because its first step passes no ``call_soon``."""
+        if self._loop.get_task_factory() is None and not options.get("eager_start"):
+            return self._create_task(coro, **options)
         context = options.get("context")
         found = guards.get() if context is None else context.get(guards)
-        if not found or (self._loop.get_task_factory() is None and not options.get("eager_start")):
-            return self._create_task(coro, **options)
         if not asyncio.iscoroutine(coro) or all(guard.has_lease for guard in found):
             task: Task = self._create_task(coro, **options)
         else:
