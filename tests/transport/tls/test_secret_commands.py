@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+import rapid
 from rapid import SettingsError
 from rapid.agent.sources import configured
 from tests.support.ports import free_endpoints
@@ -56,7 +57,9 @@ def test_certificates_take_precedence_with_a_warning(monkeypatch, authority):
 
 
 @pytest.fixture
-def programs(tmp_path):
+def programs(tmp_path, monkeypatch):
+    # they run in another folder, and `make compat` has environments in which the library is not installed
+    monkeypatch.setenv("PYTHONPATH", str(Path(rapid.__file__).parents[1]))
     with closing(Programs(tmp_path)) as programs:
         yield programs
         said = "".join(program.output + program.log for program in programs)
