@@ -115,6 +115,8 @@ class _Gate:
             return self._create_task(coro, **options)
         context = options.get("context")
         found = guards.get() if context is None else context.get(guards)
+        if not found:
+            return self._create_task(coro, **options)
         if not asyncio.iscoroutine(coro) or all(guard.has_lease for guard in found):
             task: Task = self._create_task(coro, **options)
         else:
