@@ -31,7 +31,14 @@ def label_of(attribute: str) -> str:
     return attribute.rpartition(".")[2]
 
 
-ALERTED = ("exclusive_overruns", "drains_cut", "work_failures", "handoffs_failed", "other_clusters_found")
+ALERTED = (
+    "exclusive_overruns",
+    "drains_cut",
+    "work_failures",
+    "handoffs_failed",
+    "other_clusters_found",
+    "certificates_expiring",
+)
 """Counters that are exported from 0. A rule with ``increase()`` would otherwise miss the first event."""
 
 
