@@ -15,6 +15,7 @@ from rapid.protocol.messages import ProbeAck
 from rapid.protocol.outputs import Send
 from rapid.protocol.recovery.absence import QUESTIONS
 from rapid.protocol.recovery.embargo import embargo_time, tolerated_delay
+from rapid.protocol.recovery.witness import Witness
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
@@ -259,3 +260,27 @@ def test_a_voter_that_looks_grants_nothing_for_three_probe_timeouts_and_then_exp
     assert voter.absence.may_grant(10.0)
     assert not voter.absence.on_rival(10.0 + EMBARGO)
     assert voter.absence.on_rival(9.99 + EMBARGO)
+
+
+def test_a_member_holds_no_lease_until_its_gap_is_agreed():
+    voter = Voter()
+    assert voter.absence.may_hold(10.0)
+    voter.absence.record_gap()
+    assert not voter.absence.may_hold(10.0)
+
+
+def test_with_a_witness_a_member_holds_while_it_is_listed_and_grants_once_it_is_cleared():
+    voter, wait = Voter(values=AgreedValues()), 20.0
+    witness = voter.context.witness = Witness(voter.context, wait)
+
+    def rights(now):
+        return voter.absence.may_hold(now), voter.absence.may_grant(now)
+
+    assert rights(0.0) == (False, False)
+    for now in (0.0, 10.0):
+        witness.on_list([ME], now, now)
+        assert rights(now) == (True, False)
+    for now in (20.0, 30.0):
+        witness.on_list([ME], now, now)
+    assert rights(30.0) == (True, True)
+    assert rights(30.0 + wait) == (False, False)
