@@ -492,7 +492,7 @@ class Epoch:
             self._context.probe(member)
         for member in silent:
             self._report_survey(member.endpoint, now)
-        if silent:
+        if silent or survey.has_just_confirmed:
             self._quorum_check.unreachable(survey.unreachable, now)
 
     def _report_survey(self, endpoint: Endpoint, now: float) -> None:

@@ -40,12 +40,19 @@ class Survey:
         self._rounds = 0
         self.revisions: dict[Endpoint, int] = {}
         """The revision of this voter's last report about each member. An odd one means reachable again."""
+        self._rounds_to_confirm = -1
         self.due = inf
 
     def carry_over(self, configuration: Configuration) -> None:
         """Continue in the next epoch, which has the same members. Revisions begin anew."""
         self._configuration = configuration
         self.revisions = dict.fromkeys(self.unreachable, 0)
+        self._rounds_to_confirm = 2  # a repair may have brought this epoch, so they get a round to answer
+
+    @property
+    def has_just_confirmed(self) -> bool:
+        """Whether this round is the first to know that those carried over are still :attr:`unreachable`."""
+        return self._rounds_to_confirm == 0
 
     def begin(self, reported: Sequence[Endpoint], now: float) -> None:
         """Start or extend the survey if ``reported`` contains new members."""
@@ -86,6 +93,7 @@ class Survey:
         if now < self.due:
             return [], []
         self._rounds += 1
+        self._rounds_to_confirm -= 1
         if self._rounds > 2 * ROUNDS:
             lost = self.unreachable
             longest = longest_pause(self._configuration, self._settings)

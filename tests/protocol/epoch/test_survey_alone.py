@@ -132,3 +132,14 @@ def test_missed_probes_count_on_when_the_survey_is_extended_and_not_in_the_next(
         voter.survey.end()
     voter.survey.begin([FAILED, at(29)], voter.now)
     assert voter.rounds(1) == [(SUSPECTS, set()) if has_ended else (set(), SUSPECTS)]
+
+
+def test_members_that_are_carried_over_get_one_round_to_answer_before_they_count_for_the_quorum() -> None:
+    voter, confirmed = Voter(), []
+    voter.rounds(ROUNDS + 1)
+    assert not voter.survey.has_just_confirmed
+    voter.survey.carry_over(FEW)
+    for _ in range(4):
+        confirmed.append(voter.survey.has_just_confirmed)
+        voter.rounds(1)
+    assert confirmed == [False, False, True, False]

@@ -81,6 +81,7 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (PowerLoss, 14079674),
     (PowerLoss, 14084194),
     (Overloaded, 52003943),
+    (Voting, 63002911),
     (Recycled, 0),
     (Owning, 1001567),
     (Recycled, 1),
