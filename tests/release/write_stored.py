@@ -178,7 +178,7 @@ async def write_work(folder):
             cluster,
             placed_shards(cluster, lambda *_: asyncio.Event().wait(), deadline=30, **rules) as block,
         ):
-            while len(block.running) < 4:  # noqa: ASYNC110
+            while len(block.running) < 4:  # noqa: ASYNC110 (no event tells of it)
                 await asyncio.sleep(0.05)
             async with rapid.schedule(cluster, report, every=PERIOD):
                 tick = await ticks.get()

@@ -306,7 +306,7 @@ async def test_the_recipe_runs_an_apscheduler_on_one_member_at_a_time():
         for task in tasks.values():
             task.cancel()
         await asyncio.gather(*tasks.values(), return_exceptions=True)
-    changes = sum(one is not other for one, other in zip(runs, runs[1:]))  # noqa: B905, RUF007
+    changes = sum(one is not other for one, other in zip(runs, runs[1:]))  # noqa: B905, RUF007 (neighbours)
     assert 1 <= changes <= 3
 
 

@@ -113,7 +113,7 @@ class Replica:
         if spec.drain is not None:
             functions["drain"] = self._drain
         if spec.stateful:
-            handle = lambda *arguments: self._handle(block, *arguments)  # noqa: E731
+            handle = lambda *arguments: self._handle(block, *arguments)  # noqa: E731 (one expression)
             functions |= {"handle": handle, "save": self._save, "restore": self._restore}
         given = (spec,) if spec.shards else (spec, None)
         options = {name: partial(function, *given) for name, function in functions.items()}

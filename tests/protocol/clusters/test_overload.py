@@ -70,7 +70,7 @@ def crash_among_lease_holders():
     def release(address, event):
         if isinstance(event, Installed):
             view, process = event.configuration, world.processes_of(address)[-1]
-            step = lambda node, now: node.release(view.cluster_id, view.version, now)  # noqa: E731
+            step = lambda node, now: node.release(view.cluster_id, view.version, now)  # noqa: E731 (short)
             world.after(0.0, lambda: world.call(process, step))
 
     world.subscribe(release)
