@@ -146,20 +146,23 @@ class Monitor:
         now: float,
         joined: int = 0,
         others: Sequence[Endpoint] = (),
+        *,
+        after_failure: bool = False,
     ) -> None:
         """Monitor the subjects of a new configuration; edges to the same processes keep their history.
 
         ``joined`` is the number of new members. When there are many, the first probes of new edges wait.
-        ``others`` are probed as well, and never reported.
+        ``others`` are probed as well, and never reported. ``after_failure`` says that the view has removed a
+        failed member: a busy member then goes on deferring probes, while the decision reaches the others.
         """
         self._align(configuration.size)
         watched = configuration.subjects(me) if me in configuration else ()
         returned = {endpoint for endpoint in self._seats if endpoint in configuration}
         self._seats = [seat.endpoint for seat in configuration.seats]
-        rest = (
-            min(max(0, joined - BULK_JOIN) / BULK_JOIN_PER_INTERVAL, BULK_JOIN_MAX_INTERVALS)
-            * self._settings.probe_interval
-        )
+        intervals = min(max(0, joined - BULK_JOIN) / BULK_JOIN_PER_INTERVAL, BULK_JOIN_MAX_INTERVALS)
+        rest = intervals * self._settings.probe_interval
+        if after_failure:  # only a probe can cause the next such view, so the deferrals cannot add up
+            rest = max(rest, self._defer_while_busy(now))
         edges: dict[Endpoint, Edge] = {}
         for endpoint in dict.fromkeys((*watched, *others)):
             subject = configuration.participant(endpoint)
@@ -174,6 +177,16 @@ class Monitor:
         self._links.watch(kept, edges.keys() - kept)
         self.edges = edges
         self._rebuild_heap()
+
+    def _defer_while_busy(self, now: float) -> float:
+        """Defer the probes of reliable subjects anew, in proportion to the lag. Return for how long."""
+        seconds = self._skipped_probes(now) * self._settings.probe_interval
+        if seconds:
+            self._change_expected_until = now + seconds
+            for edge in self.edges.values():
+                if edge.deferred < inf:
+                    edge.deferred = 0
+        return seconds
 
     def await_restarts(self, now: float) -> None:
         """Do not report subjects with state files that have never answered, for the next ``quorum_timeout``.

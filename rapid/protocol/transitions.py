@@ -273,7 +273,9 @@ def begin_epoch(
     # voters compare their gossip by probes, and few of them are each other's subjects in a large cluster
     compared = epoch.gossip.neighbours if epoch.votes and not mine.all_vote else ()
     # a snapshot does not tell which members are new
-    parts.monitor.configure(mine, context.me, now, mine.size if cut is None else len(cut.joined), compared)
+    new = mine.size if cut is None else len(cut.joined)
+    has_failed = cut is not None and not all(gone.left for gone in cut.removed)
+    parts.monitor.configure(mine, context.me, now, new, compared, after_failure=has_failed)
     parts.search.schedule(now)
     parts.join_handler.enter(None if joined else before, epoch, cut, now)
     state.follow(parts.monitor.faulty(now), now)

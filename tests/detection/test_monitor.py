@@ -23,7 +23,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Member, NodeId
 from rapid.settings import Settings
 
-from .monitor_harness import LAN, RTT, SLACK, Bench, at, member, with_every_detector
+from .monitor_harness import LAN, RTT, SLACK, Bench, Subject, at, member, with_every_detector
 
 
 def test_subjects_are_probed_together_and_in_every_other_interval_once_stable() -> None:
@@ -283,6 +283,26 @@ def test_a_subject_counts_as_stable_after_its_fourth_answer_when_the_view_change
     bench.run(due - bench.now + SLACK)
     assert bench.sent(bench.one, due - SLACK) == []
     assert bench.edge(bench.one).at == pytest.approx(due + LAN.probe_interval)
+
+
+@pytest.mark.parametrize(
+    ("lag", "after_failure", "is_deferred"), [(0.5, True, True), (0.0, True, False), (0.5, False, False)]
+)
+def test_a_busy_member_lets_the_removal_of_a_failed_one_spread_before_it_probes_again(
+    lag: float, after_failure: bool, is_deferred: bool
+) -> None:
+    bench = Bench(size=30)
+    bench.run(20.0)
+    bench.lag.called(bench.now - lag, bench.now)
+    stay = [member(number) for number in range(30) if at(number) != bench.one]
+    before, since = set(bench.subjects), bench.now
+    smaller = Configuration.of(bench.configuration.cluster_id, 2, stay, LAN.k)
+    bench.monitor.configure(smaller, at(0), since, after_failure=after_failure)
+    assert set(bench.monitor.edges) - before
+    bench.subjects = {endpoint: Subject() for endpoint in bench.monitor.edges}
+    bench.run(4.0 + SLACK)
+    waited = [bench.sent(endpoint, since)[0] - since for endpoint in bench.subjects]
+    assert min(waited) >= 3.0 if is_deferred else max(waited) <= 2.0
 
 
 def test_without_a_view_change_no_probe_is_deferred() -> None:

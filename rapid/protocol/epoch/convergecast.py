@@ -78,14 +78,21 @@ class Convergecast:
         All members follow the first proposal, so the root batches the alerts of the cluster as each member
         does its own. Other members see only a part of them, and wait longer. A single planned change does not
         wait.
+
+        Busy members pass alerts on late, and a proposal that lacks some ends in a flood. So the wait grows
+        with the lag, at the root only while a member has too few reports to hold the proposal up itself.
         """
         reported, settings = self._detector.reported, self._context.settings
         if not self.is_active or (len(self._subjects) == 1 and not reported):
             return inf
         self._delayed_since = min(self._delayed_since, now)
         until = self._delayed_since + settings.batch_max_delay
-        if find_root(self._configuration, reported) == self._context.me:
+        if find_root(self._configuration, reported) != self._context.me:
+            until += 2 * self._gossip.lag_delay(now)
+        else:
             until = min(until, now + settings.batch_idle_window)
+            if len(reported) > len(self._detector.failing):
+                until += self._gossip.lag_delay(now)
         return until if until > now else inf
 
     def end(self, now: float) -> None:

@@ -267,6 +267,20 @@ def test_another_member_that_has_enough_reports_leaves_the_proposal_to_the_root_
     assert proposed_at(member, [(1.0, down(member.others[0], ALL_RINGS))]) == 1.5
 
 
+@pytest.mark.parametrize(("has_stray_report", "proposed"), [(False, 1.1), (True, 1.5)])
+def test_a_busy_root_waits_longer_only_for_a_failure_of_which_it_has_few_reports(has_stray_report, proposed):
+    root = Proband(ROOT)
+    root.context.lag.at = lambda now: 0.05
+    strays = [(1.0, down(root.others[1]))] * has_stray_report
+    assert proposed_at(root, [*strays, (1.0, down(root.others[0], ALL_RINGS))]) == proposed
+
+
+def test_a_busy_member_leaves_the_root_more_time_for_its_proposal():
+    member = Proband()
+    member.context.lag.at = lambda now: 0.025
+    assert proposed_at(member, [(1.0, down(member.others[0], ALL_RINGS))]) == 1.9
+
+
 def test_a_stream_of_alerts_delays_the_root_for_one_batch_at_most():
     root = Proband(ROOT)
     arrivals = [(1.0 + 0.07 * number, down(root.others[number], ALL_RINGS)) for number in range(12)]
