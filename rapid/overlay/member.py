@@ -103,7 +103,7 @@ def _is_ipv6(host: str) -> bool:
     return True
 
 
-PROTOCOL_LEVEL = 4
+PROTOCOL_LEVEL = 5
 """The level of the protocol that this version speaks."""
 LEVEL_0_1 = 2
 """The level of version 0.1: members that do not vote, updates and leases."""
@@ -111,10 +111,12 @@ LEVEL_0_2 = 3
 """The level of version 0.2: offers, agreed values, seats, sponsors, and the tree for alerts and votes."""
 LEVEL_0_3 = 4
 """The level of version 0.3; docs/design.md lists its features."""
+LEVEL_0_4 = 5
+"""The level of version 0.4: a member holds locks only while the views show its offer."""
 SENDER_KEY = "rapid.sender"
 """In the metadata of a process that has joined only to send an adapter's messages."""
 LEVEL_KEY = "rapid.level"
-"""The metadata key in which an upgraded member states its level, since its state file keeps its node id."""
+"""The metadata key in which a durable member states its level, since its state file keeps its node id."""
 _LEVEL_MARK = b"rpd\xfe"
 _DURABLE_AT = -len(_LEVEL_MARK) - 2
 
@@ -238,6 +240,22 @@ def level_of(member: Member) -> int:
         stated = member.metadata[LEVEL_KEY]
         return int(stated) if stated.isascii() and stated.isdigit() and len(stated) <= 3 else level
     return level
+
+
+def state_level(metadata: Mapping[str, str]) -> Mapping[str, str]:
+    """Add this version's level to the metadata of a durable member, if there is room."""
+    try:
+        return checked_metadata({**metadata, LEVEL_KEY: str(PROTOCOL_LEVEL)})
+    except MetadataError:
+        return metadata
+
+
+def is_known_to_speak(member: Member, level: int) -> bool:
+    """Return whether the process that has written a member's metadata speaks at least this level.
+
+    An earlier release may have resumed a state file with its node id. It drops the stated level.
+    """
+    return level_of(member) >= level and (LEVEL_KEY in member.metadata or not may_resume(member))
 
 
 def is_durable(member: Member) -> bool:

@@ -14,7 +14,15 @@ from typing import TYPE_CHECKING
 
 from rapid.detection.failure_detector import WindowedDetector
 from rapid.errors import JoinError, MetadataError, QuorumError, StateError, StateFileError
-from rapid.overlay.member import LEVEL_KEY, Endpoint, Member, NodeId, checked_metadata
+from rapid.overlay.member import (
+    LEVEL_KEY,
+    PROTOCOL_LEVEL,
+    Endpoint,
+    Member,
+    NodeId,
+    checked_metadata,
+    state_level,
+)
 from rapid.protocol.events import NetworkQuality, VotersMissing
 from rapid.protocol.join.join_timer import is_bootstrapped
 from rapid.protocol.lease.offers import IDLE
@@ -90,6 +98,7 @@ class MemberRun:
         """The updates that callers wait for, in order."""
         self._bound: Future[Endpoint] | None = None
         self._node: Node | None = None
+        self._is_durable = options.durable
 
         default = WindowedDetector(options.settings.detector_window, options.settings.detector_failures)
         failure_detector = options.failure_detector and contained(
@@ -98,7 +107,10 @@ class MemberRun:
 
         def make(me: Endpoint, rng: Random) -> Core:
             own = replace(options, failure_detector=failure_detector, tick_origin=wall_clock_origin())
-            self._node = Node(me, rng, replace(own, alerted=feed.journal.alerted))
+            own = replace(own, alerted=feed.journal.alerted)
+            if options.durable:  # past the validation, which keeps this key from applications
+                object.__setattr__(own, "metadata", state_level(options.metadata))
+            self._node = Node(me, rng, own)
             self._lifecycle.listening(me, self.node_id)
             self._self_check.start(self._node)
             self.transport.status.describe = partial(encode_report, self._self_check)
@@ -324,8 +336,12 @@ class MemberRun:
         if metadata is not None:
             try:
                 own = (node.wanted or node.member).metadata
-                level = {LEVEL_KEY: own[LEVEL_KEY]} if LEVEL_KEY in own else {}
-                metadata = checked_metadata(self.lease.with_marks(metadata) | level)
+                marked = self.lease.with_marks(metadata)
+                if node.node_id.level < PROTOCOL_LEVEL and LEVEL_KEY in own:
+                    marked[LEVEL_KEY] = own[LEVEL_KEY]  # the node insists on it
+                metadata = checked_metadata(marked)
+                if self._is_durable:
+                    metadata = state_level(metadata)
             except MetadataError as error:  # the marks do not fit
                 self._updates.remove(update)
                 fail(update.done, error)

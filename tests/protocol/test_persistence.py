@@ -8,7 +8,7 @@ import pytest
 from rapid.consensus.statements import FAST, Prepare, Rank
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
-from rapid.overlay.member import LEVEL_KEY, Member, NodeId, is_durable, level_of
+from rapid.overlay.member import LEVEL_KEY, PROTOCOL_LEVEL, Member, NodeId, is_durable, level_of
 from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import GossipBatch, JoinRequest, Leaving
 from rapid.protocol.outputs import JoinFailed, Save
@@ -138,7 +138,7 @@ def test_a_changed_vote_overrides_the_stored_one():
     assert restarted(process, votes=False).node.wanted.votes is False
 
 
-@pytest.mark.parametrize("level", [2, 3])
+@pytest.mark.parametrize("level", [2, 3, 4])
 def test_a_member_that_was_upgraded_in_place_states_its_level(level):
     stored = state_of(3)
     old = [
@@ -149,8 +149,8 @@ def test_a_member_that_was_upgraded_in_place_states_its_level(level):
     process = Process(durable=True)
     process.node.restore(stored._replace(member=mine.member(at(0)), configuration=mine), 0.0)
     assert level_of(process.node.member) == level
-    assert level == 3 or not is_durable(process.node.member)
+    assert level >= 3 or not is_durable(process.node.member)
     process.node.update(0.0, metadata={"zone": "b"})
-    assert process.node.wanted.metadata == {LEVEL_KEY: "4", "zone": "b"}
-    assert level_of(process.node.wanted) == 4
-    assert level == 3 or is_durable(process.node.wanted)
+    assert process.node.wanted.metadata == {LEVEL_KEY: str(PROTOCOL_LEVEL), "zone": "b"}
+    assert level_of(process.node.wanted) == PROTOCOL_LEVEL
+    assert level >= 3 or is_durable(process.node.wanted)
