@@ -34,6 +34,8 @@ EXPIRY_PAUSE = 0.1
 """The fewest seconds between two searches for expired requests, each of which reads all claims."""
 CONFIRMATION_TIMEOUT = 0.5
 """The most seconds that a release waits until other members can take the lock."""
+VIEW_TIMEOUT = 0.5
+"""The most seconds that a call waits for the view with the block's offer. The grantor may get it first."""
 WARN_AFTER = 5.0
 """Seconds between the warnings of a block that cannot end."""
 
@@ -57,10 +59,13 @@ class HeldLock(Lease):
 
 @dataclass(eq=False, slots=True)
 class Tenure:
-    """The time for which each view of one cluster has this member. A voter may return with its node id."""
+    """The time for which each view of one cluster has this member, with the offer of this block.
+
+    A voter may return with its node id.
+    """
 
     identity: tuple[str, str] | None
-    """The cluster id and the node id, in hex; None outside a view."""
+    """The cluster id and the node id, in hex; None between two tenures."""
     session: tuple[float, ...] = (inf,)
     """The lowest session that is answered: the newest one so far, or the first view's version."""
     until: float = -inf
@@ -226,12 +231,13 @@ class Claims:
         self.changed.fire()
 
     def follow(self, view: View | None) -> None:
-        """Take the next view, or None when this member is in none."""
+        """Take the next view, or None while no view shows this block."""
         me = view and view.member(self._client.member.endpoint)
         identity = (view.cluster_id, me.node_id.hex()) if view and me else None
         if identity != self._tenure.identity:
             self._interrupt()
             self._tenure = Tenure(identity, (view.version,) if view and me else (inf,))
+            self.changed.fire()
         self._view = view if me else None
         self.renew(self._renewal)
 
@@ -254,6 +260,8 @@ class Claims:
         except WireError:
             self._client.member.count("malformed:call")
             raise NotExecuted("the poll is malformed") from None
+        if self._tenure.identity is None:  # a refusal would cost a pause and a relay
+            await self.changed.until(lambda: self._tenure.identity or self.end, self._clock() + VIEW_TIMEOUT)
         tenure = self._tenure
         self._check_session(tenure, identity, session)
         if verdicts:

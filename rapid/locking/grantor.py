@@ -16,6 +16,7 @@ from rapid.locking.route import Route
 from rapid.locking.table import Entry, Table
 from rapid.locking.wire import PARK, Listed, Poll, Report, Stamp, Verdict
 from rapid.log import log
+from rapid.overlay.member import LEVEL_0_4, is_known_to_speak
 from rapid.protocol.lease.drift import at_least
 from rapid.runtime.clock import clock
 from rapid.views.view import View, ViewChange, ViewGap
@@ -82,6 +83,18 @@ class Views:
     def has_offer(self, member: Endpoint) -> bool:
         return self.newest is not None and bool(find_offers(self.newest, member, "singleton", self.name))
 
+    def list_possible_holders(self, view: View) -> Sequence[Member]:
+        """Return the members with the block's offer, and those that may hold locks without it."""
+        known = self.client.configuration
+        if known is None or (str(known.cluster_id), known.version) != (view.cluster_id, view.version):
+            return view.members  # the levels are those of a newer view, which comes next
+        return [
+            member
+            for member in known.members
+            if find_offers(view, member.endpoint, "singleton", self.name)
+            or not is_known_to_speak(member, LEVEL_0_4)
+        ]
+
     def list_relays(self, to: Endpoint) -> list[Endpoint]:
         """Return the other members, first those in the block, to which the grantor has a connection."""
         members = () if self.newest is None else self.newest.endpoints
@@ -96,7 +109,7 @@ class Views:
 
 
 class _Peer:
-    """One member of the grantor's view, which may be the grantor itself."""
+    """One member that may hold locks, which may be the grantor itself."""
 
     def __init__(self, member: Member, cluster_id: str, route: Route) -> None:
         self.member, self.route = member, route
@@ -140,13 +153,13 @@ class Grantor:
                 await views.changed.wait()
 
     def _enter(self, view: View) -> None:
-        """Begin to serve the members that a view adds, and stop serving those that it removes."""
+        """Serve the members that may hold locks in a view, and no others."""
         is_first, self._view, start = not self._peers, view, self._group.create_task
         before, self._peers = self._peers, {}
-        for member in view.members:
+        for member in self._views.list_possible_holders(view):
             if (peer := before.pop(member.node_id, None)) is None:
                 peer = self._create_peer(member)
-                # a later joiner cannot have a lock from an earlier grantor
+                # a member that comes later cannot have a lock from an earlier grantor
                 peer.tasks = [start(self._poll(peer, asks=is_first)), start(self._push(peer))]
                 if is_first:
                     self._unheard.add(peer)
@@ -156,7 +169,7 @@ class Grantor:
         for peer in before.values():
             for task in filter(None, (*peer.tasks, peer.link_check)):
                 task.cancel()
-            # its waiters go at once, but its holders may not know of the removal yet
+            # its waiters go at once, but its holders may not know of a removal yet
             self._apply(peer, False, [number for number, one in peer.entries.items() if not one.holds], [])
             start(self._forget(peer))
 
@@ -166,7 +179,7 @@ class Grantor:
         return _Peer(member, self._view.cluster_id, route)
 
     async def _forget(self, peer: _Peer | None) -> None:
-        """Free the locks of a removed member, once it can have no lease."""
+        """Free the locks of a member that is removed or outside, once no removed member can have a lease."""
         await self._views.outwait_removed()
         if peer is None:
             self._mark_heard(None)

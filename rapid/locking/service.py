@@ -16,6 +16,7 @@ from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError
 from rapid.locking.claims import Claim, Claims, HeldLock
 from rapid.locking.grantor import Grantor, Views
+from rapid.locking.presence import Presence
 from rapid.runtime.clock import clock
 from rapid.runtime.environment import current
 from rapid.runtime.futures import uncancellable_future
@@ -42,7 +43,7 @@ _ENDED = "the block of locks has ended"
 
 
 class Service:
-    """One block. To its member it is a block without an offer: it keeps the lease, and owns no item."""
+    """One block. To its member it is a block that keeps the lease, and owns no item."""
 
     offer = None
     _is_entered = _has_strays = False
@@ -184,8 +185,9 @@ class Service:
             stack.callback(client.unregister, self)
             client.acquire(self)
             stack.callback(client.give_up, self)
+            presence = Presence(client, self, views.name, claims.follow)
             stack.callback((changes := client.changes()).close)
-            stack.callback(asyncio.create_task(self._follow(changes, views)).cancel)
+            stack.callback(asyncio.create_task(self._follow(changes, views, presence)).cancel)
             try:
                 # without state, so the singleton begins only when all earlier removals are safe
                 async with singleton(
@@ -197,23 +199,25 @@ class Service:
                 ):
                     self._started.set_result(None)
                     await claims.changed.until(lambda: claims.end, inf)
+                    if not claims.list_held():
+                        presence.withdraw()
             except Exception as error:
                 claims.stop(f"the block of locks has failed: {error}")
                 raise
             finally:
                 await claims.close()
 
-    async def _follow(self, changes: Changes, views: Views) -> None:
+    async def _follow(self, changes: Changes, views: Views, presence: Presence) -> None:
         """Pass the views on. Each is released at once, because no view takes a lock from a member of it."""
         with suppress(StateError):  # the member has failed, and has logged why
             async for change in changes:
                 match change:
                     case ViewChange(view=view) | ViewGap(view=view):
-                        self.claims.follow(view)
+                        presence.follow(view)
                         views.follow(change)
                         views.client.release(self, view.cluster_id, view.version)
                     case Evicted() | RejoinFailed() | OtherClusterFound(merging=True):
-                        self.claims.follow(None)
+                        presence.follow(None)
         self.claims.stop("the member leaves, or is closed")
 
 

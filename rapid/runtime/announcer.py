@@ -142,7 +142,11 @@ class Announcer:
             return
         with self._lock:
             announced, self._next = self._next, None
-            self._announced = tuple(self._offers.values())
+            offers = dict.fromkeys(self._offers.values())
+        # an inactive offer without a hand-off time adds nothing to its active twin
+        self._announced = tuple(
+            one for one in offers if one.active or one.handoff or one._replace(active=True) not in offers
+        )
         assert announced is not None, "it was scheduled with its future"
         exclusive = [offer for offer in self._announced if offer.kind in EXCLUSIVE_KINDS]
         self._worked |= bool(exclusive)

@@ -16,6 +16,7 @@ from rapid.runtime.kept_items import Kept, serve_kept_items
 from rapid.runtime.survey import serve_survey
 
 if TYPE_CHECKING:
+    from rapid.overlay.configuration import Configuration
     from rapid.overlay.member import Endpoint, NodeId
     from rapid.protocol.outputs import Installed, LeaseRenewed
     from rapid.runtime.environment import Environment
@@ -82,6 +83,8 @@ class LeaseClient:
         """Records that another process may work until the lease ends, even after this one has died."""
         self.has_stopped_work: Callable[[NodeId], bool] = lambda node_id: False
         """Returns whether a member has provably ended with all its work. Only on the library's thread."""
+        self.configuration: Configuration | None = None
+        """The newest one, with the marks that views hide. Only on the library's thread."""
         self._lock = threading.Lock()
         self._feed = feed
         self._announcer = Announcer(member, lambda: feed.closed, idle=idle)
@@ -192,7 +195,7 @@ class LeaseClient:
 
     def on_installed(self, event: Installed) -> None:
         """Take a new version, before the blocks learn of it."""
-        configuration = event.configuration
+        configuration = self.configuration = event.configuration
         self.durations.follow(configuration, clock())
         installed = str(configuration.cluster_id), configuration.version
         if self._installed is None:

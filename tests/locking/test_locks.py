@@ -25,7 +25,7 @@ async def test_a_lock_can_be_tried_and_costs_no_view_change(network, monkeypatch
     monkeypatch.setattr(table.Table, "open", lambda self: (names.append(self._locks), open_table(self)))
     stage = Stage(network)
     _, a, b = await stage.start(3)
-    version = a.view.version
+    version, granted = a.view.version, a.stats["locks_granted"]
     for _ in range(20):
         async with stage.blocks[a].try_hold("x") as held:
             assert (held.name, held.valid) == ("x", True)
@@ -38,7 +38,7 @@ async def test_a_lock_can_be_tried_and_costs_no_view_change(network, monkeypatch
                 async with stage.blocks[a].hold("x", timeout=0):
                     pass
     assert a.view.version == version
-    assert a.stats["locks_granted"] == 20
+    assert a.stats["locks_granted"] == granted + 20
     assert names
     assert not any(names), "a released name takes memory"
 

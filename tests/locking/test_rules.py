@@ -10,11 +10,16 @@ import pytest
 
 import rapid
 from rapid.locking import claims, grantor, route, service, table
-from rapid.runtime import relay
+from rapid.locking.presence import Presence
+from rapid.overlay.member import LEVEL_0_3, NodeId, level_of
+from rapid.protocol.context import Context
+from rapid.protocol.membership import Membership
+from rapid.runtime import member_run, relay
 from rapid.testing import VirtualNetwork
 from rapid.work.guard import Guard
 from rapid.work.supervisor import Supervisor
 from tests.locking.stage import Stage
+from tests.worlds.bodies import sleeps
 
 
 async def a_lock_survives_its_grantor(stage, patch):
@@ -197,9 +202,9 @@ async def a_body_waits_while_its_lease_ends(stage, patch):
     assert (b.stats["locks_lost"], b.stats["exclusive_overruns"]) == (1, 0)
 
 
-async def a_block_ends_under_a_slow_holder(stage, patch, leaves=False):
-    _, a, b = await stage.start(3)
-    working = []
+async def a_block_ends_under_a_slow_holder(stage, patch, leaves=False, grants=False, durable=False):
+    first, a, b = await stage.start(3, durable=durable)
+    b, working = first if grants else b, []
 
     async def clean_up_slowly():
         with pytest.raises(rapid.LeaseLost, match="leaves" if leaves else "has ended"):  # noqa: PT012 - raised at the exit
@@ -217,13 +222,82 @@ async def a_block_ends_under_a_slow_holder(stage, patch, leaves=False):
         stage.network.spawn(b, b.leave())
     else:
         stage.exits[b].set()
-    await stage.acquire(a, within=4)
+    await stage.acquire(a, within=6 if grants else 4)
     assert not working, "too many holders"
     await task
 
 
 async def a_member_leaves_under_a_slow_holder(stage, patch):
     await a_block_ends_under_a_slow_holder(stage, patch, leaves=True)
+
+
+async def the_block_of_the_grantor_ends_under_a_slow_holder(stage, patch):
+    await a_block_ends_under_a_slow_holder(stage, patch, grants=True)
+
+
+async def a_holder_runs_an_earlier_release(stage, patch):
+    plant(NodeId, "draw", lambda real: lambda rng, *_, **options: real(rng, LEVEL_0_3, **options))(patch)
+    patch.setattr(Context, "_stating_level", lambda self, member: member)
+    patch.setattr(Presence, "_announce", announce_nothing)
+    await a_block_ends_under_a_slow_holder(stage, patch)
+
+
+async def a_durable_holder_has_gone_back_to_an_earlier_release(stage, patch):
+    patch.setattr(member_run, "state_level", lambda metadata: metadata)
+    patch.setattr(Presence, "_announce", announce_nothing)
+    await a_block_ends_under_a_slow_holder(stage, patch, durable=True)
+
+
+async def a_block_is_entered_while_the_last_offer_is_withdrawn(stage, patch):
+    _, a, b = await stage.start(3)
+
+    async def clean_up_slowly(pauses, step):
+        try:
+            await sleeps(pauses, step)
+        finally:
+            await asyncio.sleep(0.5)
+            step()
+
+    with patch.context() as slow:
+        slow.setattr(Membership, "on_update_request", lambda *_: None)
+        stage.exits[b].set()
+        await asyncio.sleep(1.5)
+        stage.network.spawn(b, stage.app(b))
+        await stage.network.until(lambda: b in stage.blocks)
+        early = stage.request(b, body=clean_up_slowly)
+        await asyncio.sleep(0.3)
+        other = stage.request(a)
+    await stage.granted(other, within=10)
+    await asyncio.sleep(3)
+    stage.check()
+    await stage.finish(other)
+    await stage.granted(early, within=1)
+
+
+async def the_next_grantor_does_not_know_that_a_block_is_back(stage, patch):
+    """As for the joiner, but the slow grantor has known the member with an earlier block."""
+    first, a, b, c = await stage.start(4)
+    enter, follow, slow = Supervisor._enter_view, grantor.Views.follow, [first.lease_client]
+
+    async def enter_late(self, view, **options):
+        await (asyncio.Event().wait() if self._client in slow else enter(self, view, **options))
+
+    patch.setattr(Supervisor, "_enter_view", enter_late)
+    plant(Supervisor, "_withdraw", lambda real: lambda self, _, task: real(self, 60, task))(patch)
+    patch.setattr(Views, "follow", lambda self, change: self.client in slow[1:] or follow(self, change))
+    for member in (first, b):
+        stage.exits[member].set()
+        await asyncio.sleep(2)
+    await asyncio.sleep(12)  # the successor's lease on this view outlasts its wait
+    slow.append(a.lease_client)
+    known = a.lease_client.configuration
+    stage.network.spawn(b, stage.app(b))
+    await asyncio.sleep(1)
+    a.lease_client.configuration = known
+    stage.request(b)
+    await asyncio.sleep(3)
+    await stage.acquire(c)
+    await asyncio.sleep(1)
 
 
 async def requests_are_given_up(stage, patch):
@@ -342,6 +416,10 @@ def answer_any_session(real):
     return follow
 
 
+def announce_nothing(self):
+    self._announced = self._client.offer(self._block, None)
+
+
 def forget_only_peers(real):
     async def forget(self, peer):
         return self._mark_heard(None) if peer is None else await real(self, peer)
@@ -413,6 +491,18 @@ RULES = {
     "stop-timer": (a_body_waits_while_its_lease_ends, 2, "not cancelled in time",
         plant(Claims, "_interrupt", lambda _: lambda self: None)),
     "absence": (a_block_ends_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),
+    "offer": (a_block_ends_under_a_slow_holder, 2, TWO,
+        plant(Presence, "_announce", lambda _: announce_nothing)),
+    "offer-grantor": (the_block_of_the_grantor_ends_under_a_slow_holder, 2, TWO,
+        plant(Presence, "_announce", lambda _: announce_nothing)),
+    "offer-own": (a_block_is_entered_while_the_last_offer_is_withdrawn, 2, TWO,
+        plant(Presence, "_is_announced_in", lambda _: lambda *_: True)),
+    "session-offer": (the_next_grantor_does_not_know_that_a_block_is_back, 30, TWO,
+        plant(Claims, "follow", answer_any_session)),
+    "survey-level": (a_holder_runs_an_earlier_release, 2, TWO,
+        plant(grantor, "is_known_to_speak", lambda _: lambda *_: True)),
+    "survey-durable": (a_durable_holder_has_gone_back_to_an_earlier_release, 2, TWO,
+        plant(grantor, "is_known_to_speak", lambda _: lambda member, level: level_of(member) >= level)),
     "withdraw": (requests_are_given_up, 2, STUCK, plant(Claims, "release", hide_withdrawals)),
     "withdraw-lease": (a_member_without_a_lease_gives_a_request_up, 2, STUCK,
         plant(Grantor, "_call", tell_in_each_poll)),
@@ -429,12 +519,12 @@ RULES = {
 }  # fmt: skip
 
 
-def tell(story, lease, patch):
+def tell(story, lease, patch, seed=1):
     async def main(network):
         await story(stage := Stage(network), patch)
         stage.check()
 
-    VirtualNetwork(rapid.Settings.lan(lease=lease), seed=1, time_limit=600).run(main)
+    VirtualNetwork(rapid.Settings.lan(lease=lease), seed=seed, time_limit=600).run(main)
 
 
 @pytest.mark.parametrize("rule", RULES)
@@ -446,6 +536,7 @@ def test_the_rule_holds(rule, monkeypatch):
 def test_a_bug_in_the_rule_is_found(rule, monkeypatch):
     story, lease, symptom, plant_bug = RULES[rule]
     plant_bug(monkeypatch)
-    with pytest.raises(AssertionError) as failure:
-        tell(story, lease, monkeypatch)
+    with pytest.raises(AssertionError) as failure:  # noqa: PT012 - either run may raise
+        for seed in (1, 2):  # the seed decides which thread goes first after a suspension
+            tell(story, lease, monkeypatch, seed)
     assert symptom in str(failure.value)
