@@ -199,7 +199,8 @@ class Membership:
         )
         if self.epoch.votes:
             informed = self.epoch.informed(cut)
-            for neighbour in audience.announced(gossip.neighbours, self._context.me):
+            neighbours = audience.announced(gossip.neighbours, self._context.me)
+            for neighbour in self.epoch.agreement.led or neighbours:
                 self._context.outbox.send(neighbour, short if neighbour in informed else whole)
         for endpoint in audience.notified(mine, cut, self._context.me):
             self._context.outbox.send(endpoint, whole)
@@ -325,8 +326,10 @@ class Membership:
             self.leasing.departs = self.departs
             self.leasing.receive(message, now)
         elif message.version > version and isinstance(message, LeaseRequest | LeaseQuery):
-            if isinstance(message, LeaseQuery) and message in self._early_lease_messages:
-                self.catch_up(message.sender, now)  # the keeper repeats itself, so the decision is overdue
+            # the decision is overdue if the keeper repeats itself, or this member waits for its lease
+            waits = self._context.lease.is_waiting
+            if isinstance(message, LeaseQuery) and (waits or message in self._early_lease_messages):
+                self.catch_up(message.sender, now)
             self._early_lease_messages.append(message)
         else:
             self._context.stats["late_lease"] += 1

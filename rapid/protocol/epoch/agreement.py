@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import reduce
 from math import inf
 from operator import or_
 
-from rapid.consensus.instance import Instance
+from rapid.consensus.instance import Instance, Statement
 from rapid.consensus.quorum import tolerance
 from rapid.consensus.statements import FAST, NO_RANK, ROUND_LIMIT, Promise, Rank, Vote
 from rapid.detection.cut_detector import CutDetector
@@ -17,7 +18,7 @@ from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
-from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, Gossip
+from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, Gossip, GossipEntry
 from rapid.protocol.messages import GossipBatch
 
 RANKS = 64
@@ -35,8 +36,15 @@ STAGGERED_COORDINATORS = 8
 """The number of coordinators with a slot of their own. The others start at random times after them."""
 HOLD_UP = 0.02
 """The fraction of a lease for which an undecided fast round may hold up renewals, for each hop of a vote."""
-HOPS = 5
-"""The hops that votes take beyond ``full_mesh_limit`` voters."""
+CLASSIC_HOLD_UP = 0.2
+"""The same for the first classic round, whose coordinator may fail: two of a lease's ten round trips."""
+DIRECT_LIMIT = 64
+"""The most voters to which even a busy coordinator sends its round directly. Each may need a connection."""
+
+
+def hold_up(lease: float, voters: int) -> float:
+    """Return the seconds that a fast round gets beyond ``full_mesh_limit``, where votes take several hops."""
+    return HOLD_UP * lease * max(2, voters.bit_length() - 3)
 
 
 class Agreement:
@@ -77,19 +85,28 @@ class Agreement:
         self._lease = context.lease
         self._are_few = configuration.voter_count <= context.settings.full_mesh_limit
         """Whether the voters are one hop apart, and a round costs few messages."""
+        self._leads = False
         self._round_at = inf
-        self._voted_at = self._hurry_at = inf
+        self._hurry_at = inf
+        self._waits_since = NO_RANK, inf
+        """The rank whose round this voter waits for, and since when."""
 
     @property
     def due(self) -> float:
         """When to coordinate the next classic round; infinite for a non-voter."""
-        return min(self._round_at, self._hurry_at) if self.instance.promised == FAST else self._round_at
+        return min(self._round_at, self._hurry_at)
 
     @property
     def decided(self) -> Cut | None:
         """The agreed cut, once its digest is decided and its contents are known."""
         digest = self.instance.decided
         return None if digest is None else self.proposals.get(digest)
+
+    @property
+    def led(self) -> list[Endpoint]:
+        """The voters that have had a round directly from this member, and so get the decision from it too."""
+        voters = self._configuration.voters if self._leads else ()
+        return [voter for index, voter in enumerate(voters) if index != self.instance.me]
 
     def propose(self, cut: Cut, now: float) -> None:
         """Propose this cut, and vote for it in the fast round."""
@@ -205,10 +222,25 @@ class Agreement:
         if pending and self._lease.is_needed(now):
             if self._are_few:
                 self._gossip.flush(now, even_if_busy=True)
-            elif self.instance.promised > FAST and not self._lag.at(now):
-                self._gossip.widen(now)
+            elif self.instance.n <= DIRECT_LIMIT or not self._lag.at(now):
+                self._send_directly([one for one in pending if one.rank > FAST])
         self._hurry_round(now)
         self.skip_lost_fast_round(now)
+
+    def _send_directly(self, statements: Sequence[Statement]) -> None:
+        """Exchange a classic round's statements between its coordinator and each voter, beside the gossip.
+
+        Gossip takes many hops, and finds few ways among voters of which many have failed unnoticed.
+        """
+        for coordinator in dict.fromkeys(one.rank.coordinator for one in statements):
+            entries: list[GossipEntry] = [one for one in statements if one.rank.coordinator == coordinator]
+            if (voted := self.instance.voted[1]) in self.proposals:
+                entries.append(self.proposals[voted])
+            self._leads |= coordinator == self.instance.me
+            targets = (
+                self.led if coordinator == self.instance.me else [self._configuration.voters[coordinator]]
+            )
+            self._gossip.send_now(entries, targets)
 
     def _coordinator_position(self) -> int:
         """Return the number of voters that coordinate before this one, skipping those about to be removed."""
@@ -238,23 +270,29 @@ class Agreement:
         return growth * (timeout + wait)
 
     def _hurry_round(self, now: float) -> None:
-        """Start the first classic round soon while leases are used, since no voter grants one after its vote.
+        """Start the first two classic rounds soon while leases are used: no voter grants one after its vote.
 
-        The fast round may be waiting for a voter whose failure nobody has noticed. So only those that have
-        voted take turns.
+        A round may be waiting for a voter whose failure nobody has noticed. So only those that have voted in
+        the fast round take turns.
         """
-        instance, lease = self.instance, self._lease
-        if instance.voted[0] != FAST or instance.promised != FAST or not lease.is_needed(now):
+        instance, lease, rank = self.instance, self._lease, self.instance.promised
+        self._hurry_at = inf
+        if instance.voted[0] == NO_RANK or rank.round > FAST.round + 1 or not lease.is_needed(now):
             return
         assert instance.me is not None, "it has voted"
-        self._voted_at = min(self._voted_at, now)
-        voted = reduce(or_, instance.votes[FAST].values())
+        if self._waits_since[0] != rank:
+            self._waits_since = rank, now
+        if self._gossip.divert is not None:
+            return  # the tree passes votes to the root alone, so the other voters cannot tell who has voted
+        voted = reduce(or_, instance.votes.get(FAST, {}).values(), 0)
         earlier = (voted & ((1 << instance.me) - 1)).bit_count()
         turn = HOLD_UP * lease.duration
         if not self._are_few:
-            turn = HOPS * turn + self._gossip.lag_delay(now)
-        # the tree passes votes to the root alone, so the other voters cannot tell who has voted
-        self._hurry_at = inf if self._gossip.divert is not None else self._voted_at + (1 + earlier) * turn
+            turn = hold_up(lease.duration, instance.n) + self._gossip.lag_delay(now)
+        first = (
+            turn if rank == FAST else turn + CLASSIC_HOLD_UP * lease.duration + self._gossip.lag_delay(now)
+        )
+        self._hurry_at = self._waits_since[1] + first + earlier * turn
 
     def _schedule_round(self, now: float) -> None:
         """Schedule a classic round in case nothing is decided in time."""

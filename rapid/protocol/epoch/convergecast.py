@@ -13,7 +13,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
-from rapid.protocol.epoch.agreement import HOLD_UP, HOPS
+from rapid.protocol.epoch.agreement import hold_up
 from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, GossipEntry
 
 PROPOSAL_FANOUT = 3
@@ -130,8 +130,8 @@ class Convergecast:
             self._entries = list(filter(self._is_needed, self._entries))
             self._ends_at, self.due = self._deadline(now), now
             if (lease := self._context.lease).is_needed(now):  # none is granted until the decision
-                hurried = now + HOPS * HOLD_UP * lease.duration + self._gossip.lag_delay(now)
-                self._ends_at = min(self._ends_at, hurried)
+                allowed = hold_up(lease.duration, self._configuration.voter_count)
+                self._ends_at = min(self._ends_at, now + allowed + self._gossip.lag_delay(now))
         elif isinstance(entry, Alert) or (isinstance(entry, Vote) and entry.rank == FAST):
             if isinstance(entry, Alert):
                 self._subjects.add(entry.subject.endpoint)

@@ -139,21 +139,20 @@ class Gossip:
 
     def send_collected(self, entries: Sequence[GossipEntry], targets: Sequence[Endpoint]) -> None:
         """Send diverted entries in one batch."""
+        self.send_now(entries, targets, collected=True)
+
+    def send_now(
+        self, entries: Sequence[GossipEntry], targets: Sequence[Endpoint], *, collected: bool = False
+    ) -> None:
+        """Send some entries of the log in one batch. ``collected`` marks them as diverted."""
         if (batch := self._batch([(entry, None) for entry in entries])) is not None:
-            batch.collected = True
+            batch.collected = collected
             for target in targets:
                 self._send(target, batch)
 
     def lag_delay(self, now: float) -> float:
         """Return how long a busy member delays its alerts, in seconds."""
         return min(PAUSE_PER_LAG * self._lag.at(now), MAX_LAG_DELAY)
-
-    def widen(self, now: float) -> None:
-        """Use all neighbours from now on, because many of the first may have failed unnoticed."""
-        if self._fanout < len(self._targets):
-            self._fanout = len(self._targets)
-            self._choose_neighbours()
-            self.flush(now)
 
     def avoid(self, neighbour: Endpoint) -> None:
         """Replace a neighbour that does not answer by the next one, which receives the whole log."""

@@ -15,6 +15,8 @@ from rapid.protocol.messages import Lease, LeaseGrant, LeaseQuery
 
 SPARE = 1
 """The number of voters asked beyond a majority."""
+SPARE_OF_STAND_IN = 16
+"""The same in the first round of a further keeper, which is asked only when others have failed."""
 FEW_VOTERS = 4
 """Among so few, a spare would add much to an idle member's messages. The others are asked sooner instead."""
 SOONER = 0.3
@@ -139,14 +141,18 @@ class LeaseKeeper:
             self.due = now + backoff(ASK_AGAIN_AFTER * self._duration, self._repeats, inf)
         if now - self._heard_at >= ASK_AGAIN_AFTER * self._duration / 2:
             self._in_window.clear()
-        return self._queries(others if self._waiting else ()) + self._paced(again) + self._settle(now)
+        others = others if self._waiting else ()
+        self._silent.update(dict.fromkeys(others))
+        return self._queries(others) + self._paced(again) + self._settle(now)
 
     def _ask(self, now: float) -> Sends:
         """Start a new round of queries to a majority of the voters and to all members that have not
         released."""
         self._number += 1
-        self._asked_at, self._grants = now, 0
         spare, wait = (0, SOONER) if len(self._voters) <= FEW_VOTERS else (SPARE, 1.0)
+        if self._me != self._configuration.first_voter and now > self._asked_at + self._duration / 2:
+            spare = SPARE_OF_STAND_IN
+        self._asked_at, self._grants = now, 0
         self._repeats, self.due = 0, now + wait * ASK_AGAIN_AFTER * self._duration
         # those that missed the last round may have failed
         self._voters = tuple(sorted(self._voters, key=self._silent.__contains__))

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping, Sequence
 from itertools import chain, zip_longest
 from math import inf
@@ -32,6 +33,8 @@ LONGER_WAY = 1.01
 REST_PER_DELAY = 10
 """The least time between two renewals, as a multiple of the time that requests keep waiting in a queue.
 Otherwise a slow keeper would never empty it."""
+STANDING = 4
+"""The consecutive answers that must be slow to show a queue. Fewer may have waited for a paused process."""
 SHORTEST_REST, LONGEST_REST = 0.12, 0.6
 """The bounds of that time, as fractions of a lease. A keeper of 0.3.0 repeats its answer until the lower
 one has passed."""
@@ -40,6 +43,9 @@ RETRY_AFTER = 0.035
 off up to a whole lease, because each further keeper adds load to voters that are already slow."""
 RETRY_SPREAD = 0.1
 """The further fraction that ``MANY`` members or more wait, and fewer in proportion."""
+RETRIED = 3
+"""The voters that a retry asks while the lease lasts, since each dead one would cost another wait. In a
+large cluster they are fewer, so that all members together send no more than ``MANY`` requests."""
 LAST_CALL = 0.3
 """With this fraction of a lease left, a member asks so many keepers at once that one must be alive."""
 MOST_KEEPERS = 16
@@ -91,8 +97,8 @@ class OwnLease:
         """The number of consecutive requests without a timely answer."""
         self._slowest = 0.0
         """The slowest recent answer in seconds, decaying by ``FORGET``."""
-        self._took = 0.0
-        """The seconds that the last answer took."""
+        self._took = deque([0.0], maxlen=STANDING)
+        """The seconds that the last answers took."""
         self._fastest = inf
         """The fastest recent answer in seconds, which has waited in no queue."""
         self._rest = 0.0
@@ -161,7 +167,7 @@ class OwnLease:
         """Return the keepers to ask and the next request.
 
         All members begin with the first voter, so that the voters are asked once for all. Each further
-        attempt asks the next keeper.
+        attempt asks the next keeper, and several voters while there is a lease to save.
         """
         mine, attempt = self._configuration, self._unanswered
         assert mine is not None, "only a member asks for a lease"
@@ -174,19 +180,28 @@ class OwnLease:
             asked = [mine.first_voter]
         if self._stand_in is not None and self._stand_in in mine and not attempt:
             asked.append(self._stand_in)
-        if self._last_call <= now < self.until:
-            self._made_last_call = True
-            needed = min(mine.voter_count - classic_quorum(mine.voter_count) + 1, MOST_KEEPERS)
-            asked += [one for one in self._order_keepers(mine) if mine.votes(one)][attempt:needed]
+        if now < self.until and (attempt or now >= self._last_call) and not self._is_congested:
+            asked += self._list_further_voters(mine, now)
         request = LeaseRequest(self._me, mine.cluster_id, mine.version, self.number(now), self.duration)
         return list(dict.fromkeys(asked)), request
+
+    def _list_further_voters(self, mine: Configuration, now: float) -> Sequence[Endpoint]:
+        """Return the voters to ask at once. One more than a minority is enough, since one of them lives."""
+        enough = mine.voter_count - classic_quorum(mine.voter_count) + 1
+        most = 1 + min(RETRIED, MANY // mine.size)
+        if now >= self._last_call:
+            self._made_last_call, most = True, MOST_KEEPERS
+        return [one for one in self._order_keepers(mine) if mine.votes(one)][1 : min(enough, most)]
+
+    @property
+    def _is_congested(self) -> bool:
+        """Whether the keeper has a queue, to which more keepers would only add their queries."""
+        return self._rest > 2 * SHORTEST_REST * self.duration
 
     @property
     def _last_call(self) -> float:
         """When to ask many keepers at once; infinite if that has happened for this lease."""
-        # behind a keeper with a queue, more keepers would only add their queries to it
-        is_congested = self._rest > 2 * SHORTEST_REST * self.duration
-        return inf if self._made_last_call or is_congested else self.until - LAST_CALL * self.duration
+        return inf if self._made_last_call or self._is_congested else self.until - LAST_CALL * self.duration
 
     def _order_keepers(self, mine: Configuration) -> Sequence[Endpoint]:
         """Return the keepers in the order in which they are tried.
@@ -219,8 +234,8 @@ class OwnLease:
         if now < self.until:  # one slow answer must not put the next attempt off until the lease has ended
             first = min(first, max(least, (self.until - now) / 3))
         self.due = now + backoff(first, self._unanswered - 1, self.duration)
-        if now < self._last_call:
-            self.due = min(self.due, self._last_call)
+        if now < self.until:  # also at once: after a pause, this may answer a keeper that has failed since
+            self.due = min(self.due, max(now, self._last_call))
         return number
 
     def queried(self, now: float) -> None:
@@ -267,10 +282,11 @@ class OwnLease:
         """Renew earlier after a slow answer, but less often while requests wait in a queue."""
         took, duration = now - sent, self.duration
         self._fastest = min(took, self._fastest * LONGER_WAY)
-        queued = min(took, self._took) - self._fastest  # one slow answer may be a pause
+        earlier = min(max(took, self._took[-1]), EARLIER * duration)
+        self._took.append(took)
+        queued = min(self._took) - self._fastest
         self._rest = min(max(REST_PER_DELAY * queued, FORGET * self._rest), LONGEST_REST * duration)
-        earlier = min(max(took, self._took), EARLIER * duration)
-        self._took, self._slowest = took, max(took, FORGET * self._slowest)
+        self._slowest = max(took, FORGET * self._slowest)
         is_keeper = self._me == (self._stand_in or mine.first_voter)
         renew = RENEW_AFTER + (0 if is_keeper else SPREAD * self._rng.uniform(0.3, 0.9))
         early = until - (1 - renew) * duration - earlier

@@ -551,16 +551,6 @@ def test_diverted_entries_reach_the_neighbours_only_with_the_flood() -> None:
     assert log.flush() == [(at(1), batch), (at(2), batch)]
 
 
-def test_a_widened_log_goes_to_the_spare_neighbours_at_once():
-    log, vote = Log(at(1), at(2), at(3), fanout=2), Vote(FAST, DIGEST, 1)
-    log.learn(vote).flush()
-    log.gossip.widen(1.0)
-    assert log.gossip.due == 1.0
-    assert [(to, batch.votes) for to, batch in log.flush()] == [(at(3), (vote,))]
-    log.gossip.widen(2.0)
-    assert log.gossip.due == inf, "it has no more neighbours"
-
-
 @pytest.mark.parametrize(("options", "waits"), [({}, True), ({"even_if_busy": True}, False)])
 def test_a_busy_member_delays_a_flush_unless_it_is_urgent(options, waits, monkeypatch):
     log = Log(at(1))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from rapid.protocol.epoch import agreement
 from rapid.protocol.epoch.agreement import Agreement
 from rapid.protocol.lease import own_lease
 from rapid.settings import Settings
@@ -31,6 +32,7 @@ def test_the_first_keepers_may_all_fail_at_once(size, voters):
 
 def test_the_check_finds_keepers_that_are_asked_one_at_a_time(monkeypatch):
     monkeypatch.setattr(own_lease, "MOST_KEEPERS", 0)
+    monkeypatch.setattr(own_lease, "RETRIED", 0)
     assert are_interrupted_when_the_first_keepers_fail(13, 13)
 
 
@@ -70,6 +72,63 @@ def test_a_view_change_beside_silent_voters_interrupts_nobody(change, size, vote
 def test_the_check_finds_a_fast_round_that_is_waited_out(monkeypatch):
     monkeypatch.setattr(Agreement, "_hurry_round", lambda *arguments: None)
     assert least_spare_in_a_change("update", 3, 3, 1) < 0.2
+
+
+def longest_agreement_among_few_survivors(seed):
+    """Return the seconds from the first vote until all have the view, just after 12 of 25 have failed."""
+    owners = Owners(25, 25, seed)
+    world, version = owners.world, owners.world.newest.version
+    world.crash(owners.keepers[13:], silent=True)
+    world.update(owners.keepers[1], metadata={"draining": "yes"})
+    while all(one.node.epoch.grants_leases for one in world.live):
+        world.run(0.005)
+    began = world.now
+    assert world.run_until(lambda: all(one.node.configuration.version > version for one in world.live), 30.0)
+    return world.now - began
+
+
+def test_a_change_is_brief_although_the_overlay_has_lost_almost_half_of_its_voters():
+    assert max(map(longest_agreement_among_few_survivors, range(3))) < 0.25
+
+
+def test_the_check_finds_a_round_that_travels_only_by_gossip(monkeypatch):
+    monkeypatch.setattr(Agreement, "_send_directly", lambda *arguments: None)
+    assert max(map(longest_agreement_among_few_survivors, range(3))) > 0.25
+
+
+def least_spare_after_a_coordinator_fails():
+    owners = Owners(7, 7)
+    world = owners.world
+    world.crash(failed := owners.keepers[-2:], silent=True)
+    world.update(owners.keepers[0], metadata={"draining": "yes"})
+    while not (coordinators := [one for one in world.live if one.node.stats["classic_rounds"]]):
+        world.run(0.0001)
+    world.crash(coordinator := coordinators[0].node.member.endpoint, silent=True)
+    world.run(2.5)
+    return min(owners.spare(one) for one in owners.members if one not in (*failed, coordinator))
+
+
+def test_a_coordinator_may_fail_in_the_middle_of_its_round():
+    assert least_spare_after_a_coordinator_fails() > 0.4
+
+
+def test_the_check_finds_a_classic_round_that_is_waited_out(monkeypatch):
+    monkeypatch.setattr(agreement, "CLASSIC_HOLD_UP", 10.0)
+    assert least_spare_after_a_coordinator_fails() < 0.4
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_an_owner_that_wakes_from_a_pause_finds_a_keeper_although_a_minority_has_failed_meanwhile(seed):
+    owners = Owners(13, 13, seed)
+    world, sleeper = owners.world, owners.keepers[-1]
+    while owners.left(sleeper) > 1.15:  # its renewal is almost due
+        world.run(0.005)
+    world.pause(sleeper, 1.0)
+    world.run(0.99)
+    world.crash(failed := owners.keepers[:6], silent=True)
+    world.run(2.0)
+    assert not owners.interrupted(besides=failed)
+    assert owners.spare(sleeper) > 0.1
 
 
 @pytest.mark.parametrize("size", [4, 6])

@@ -186,3 +186,18 @@ def test_an_answer_to_the_keeper_may_contain_a_request() -> None:
     assert {to: lease.number for to, lease in answers.items() if to != kept.one} == {
         voter: 50 + number for number, voter in enumerate(kept.view.voters) if voter != kept.one
     }
+
+
+def queried(sends: Sends) -> list[Endpoint]:
+    return [to for to, message in sends if isinstance(message, LeaseQuery)]
+
+
+def test_one_round_teaches_the_keeper_all_voters_that_are_silent() -> None:
+    kept = Kept(voters=13, at=0)
+    kept.settled()
+    voters, number = kept.view.voters, 102
+    dead = {*voters[1:4], *voters[8:11]}
+    first = queried(kept.keeper.request(kept.me, 1, 20.0))
+    kept.grant(*(set(first) - dead), number=number, now=20.0)
+    kept.grant(*(set(queried(kept.keeper.wake(kept.keeper.due))) - dead), number=number, now=20.1)
+    assert len(set(queried(kept.keeper.request(kept.me, 2, 21.0))) - dead) == classic_quorum(13)

@@ -22,6 +22,7 @@ from rapid.protocol.lease.own_lease import (
     MOST_KEEPERS,
     RENEW_AFTER,
     REQUESTS,
+    RETRIED,
     RETRY_AFTER,
     RETRY_SPREAD,
     SHORTEST_REST,
@@ -135,7 +136,7 @@ def test_before_a_lease_ends_more_keepers_than_any_minority_are_asked_once(size,
     assert len(own.ask(own.until - LAST_CALL * T - 0.01)[0]) == 1
     assert own.due == own.until - LAST_CALL * T
     assert own.ask(own.due)[0] == [named(number).endpoint for number in range(1, needed)]
-    assert len(own.ask(own.due)[0]) == 1
+    assert len(own.ask(own.due)[0]) <= 1 + RETRIED
 
 
 def test_a_keeper_that_repeats_its_grants_is_asked_again_after_a_rest() -> None:
@@ -159,9 +160,14 @@ def pauses_after(answers):
 
 
 def test_renewals_slow_down_while_requests_wait_in_a_queue() -> None:
-    pauses = pauses_after([0.0, 0.09, 0.09, 0.3, 0.3, *[0.0] * 10])
-    assert pauses[2:5] == pytest.approx([0.9, 0.9, LONGEST_REST * T])
-    assert max(pauses[1], pauses[-1]) < 0.25 * T
+    pauses = pauses_after([0.0, *[0.09] * 4, *[0.3] * 4, *[0.0] * 10])
+    assert pauses[4:9] == pytest.approx([0.9] * 4 + [LONGEST_REST * T])
+    assert max(pauses[3], pauses[-1]) < 0.25 * T
+
+
+def test_answers_that_wait_for_a_paused_keeper_now_and_then_are_no_queue() -> None:
+    pauses = pauses_after([0.0, *[0.3, 0.3, 0.0] * 4])
+    assert max(pauses) < 0.25 * T
 
 
 def test_a_long_way_is_no_queue() -> None:
@@ -289,7 +295,17 @@ def test_a_neighbour_that_has_helped_is_asked_with_the_first_voter() -> None:
 def test_when_a_keeper_that_has_helped_fails_too_the_next_one_is_asked() -> None:
     own = using()
     answer(own, [own.ask(10.0) for _ in range(3)][-1][1], 10.0, by=2)
-    assert [own.ask(10.5)[0] for _ in range(2)] == [[KEEPERS[0], KEEPERS[2]], [KEEPERS[3]]]
+    assert own.ask(10.5)[0] == [KEEPERS[0], KEEPERS[2]]
+    assert own.ask(10.5)[0][0] == KEEPERS[3]
+
+
+@pytest.mark.parametrize(("size", "asked"), [(3, 1), (5, 2), (7, 3), (33, 3), (50, 2), (100, 1), (500, 1)])
+def test_a_retry_asks_several_keepers_unless_the_cluster_is_large(size, asked) -> None:
+    own = using()
+    own.begin(Configuration.of(CLUSTER, 7, map(named, range(size)), 3), Cut.of(), 10.0)
+    answer(own, own.ask(10.0)[1], 10.0)
+    own.ask(own.due)
+    assert own.ask(own.due)[0] == [named(number).endpoint for number in range(1, asked + 1)]
 
 
 @pytest.mark.parametrize("has_stopped", [None, False, True])

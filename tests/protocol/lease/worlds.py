@@ -1,8 +1,6 @@
 """Random worlds that count the interruptions of healthy owners.
 
-``python -m tests.protocol.lease.worlds FIRST COUNT`` runs a range of seeds. About one in a hundred fails:
-there a pause of a full second coincides with a failed keeper or a view change, or 12 of 25 voters fail
-(docs/design.md).
+``python -m tests.protocol.lease.worlds FIRST COUNT`` runs a range of seeds.
 """
 
 from __future__ import annotations
@@ -46,11 +44,14 @@ class Owners:
             release = lambda node, now: node.release(view.cluster_id, view.version, now)  # noqa: E731 - short
             self.world.after(0.0, lambda: self.world.call(process, release))
 
+    def left(self, address):
+        """Return the seconds until this member's work would be cancelled."""
+        now = self.world.processes_of(address)[-1].clock(self.world.now)
+        return self._until.get(address, now) - MARGIN * self.world.settings.lease - now
+
     def spare(self, address):
         """Return the least seconds by which this member's work has escaped a cancellation."""
-        now = self.world.processes_of(address)[-1].clock(self.world.now)
-        left = self._until.get(address, now) - MARGIN * self.world.settings.lease - now
-        return min(left, self._spare.get(address, left))
+        return min(left := self.left(address), self._spare.get(address, left))
 
     def interrupted(self, besides=()):
         return [one for one in self.members if one not in besides and self.spare(one) <= 0]
