@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Mapping, Sequence
 from itertools import chain, zip_longest
 from math import inf
@@ -33,8 +32,6 @@ LONGER_WAY = 1.01
 REST_PER_DELAY = 10
 """The least time between two renewals, as a multiple of the time that requests keep waiting in a queue.
 Otherwise a slow keeper would never empty it."""
-STANDING = 4
-"""The consecutive answers that must be slow to show a queue. Fewer may have waited for a paused process."""
 SHORTEST_REST, LONGEST_REST = 0.12, 0.6
 """The bounds of that time, as fractions of a lease. A keeper of 0.3.0 repeats its answer until the lower
 one has passed."""
@@ -97,8 +94,8 @@ class OwnLease:
         """The number of consecutive requests without a timely answer."""
         self._slowest = 0.0
         """The slowest recent answer in seconds, decaying by ``FORGET``."""
-        self._took = deque([0.0], maxlen=STANDING)
-        """The seconds that the last answers took."""
+        self._took, self._answered_at = 0.0, -inf
+        """The seconds that the last answer took, and when it came."""
         self._fastest = inf
         """The fastest recent answer in seconds, which has waited in no queue."""
         self._rest = 0.0
@@ -282,11 +279,11 @@ class OwnLease:
         """Renew earlier after a slow answer, but less often while requests wait in a queue."""
         took, duration = now - sent, self.duration
         self._fastest = min(took, self._fastest * LONGER_WAY)
-        earlier = min(max(took, self._took[-1]), EARLIER * duration)
-        self._took.append(took)
-        queued = min(self._took) - self._fastest
+        # a pause makes one answer slow, or several that come together
+        queued = min(took, self._took, now - self._answered_at) - self._fastest
         self._rest = min(max(REST_PER_DELAY * queued, FORGET * self._rest), LONGEST_REST * duration)
-        self._slowest = max(took, FORGET * self._slowest)
+        earlier = min(max(took, self._took), EARLIER * duration)
+        self._took, self._answered_at, self._slowest = took, now, max(took, FORGET * self._slowest)
         is_keeper = self._me == (self._stand_in or mine.first_voter)
         renew = RENEW_AFTER + (0 if is_keeper else SPREAD * self._rng.uniform(0.3, 0.9))
         early = until - (1 - renew) * duration - earlier

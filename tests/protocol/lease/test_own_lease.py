@@ -160,14 +160,18 @@ def pauses_after(answers):
 
 
 def test_renewals_slow_down_while_requests_wait_in_a_queue() -> None:
-    pauses = pauses_after([0.0, *[0.09] * 4, *[0.3] * 4, *[0.0] * 10])
-    assert pauses[4:9] == pytest.approx([0.9] * 4 + [LONGEST_REST * T])
-    assert max(pauses[3], pauses[-1]) < 0.25 * T
+    pauses = pauses_after([0.0, 0.09, 0.09, 0.3, 0.3, *[0.0] * 10])
+    assert pauses[2:5] == pytest.approx([0.9, 0.9, LONGEST_REST * T])
+    assert max(pauses[1], pauses[-1]) < 0.25 * T
 
 
-def test_answers_that_wait_for_a_paused_keeper_now_and_then_are_no_queue() -> None:
-    pauses = pauses_after([0.0, *[0.3, 0.3, 0.0] * 4])
-    assert max(pauses) < 0.25 * T
+def test_answers_that_have_waited_together_for_a_paused_keeper_are_no_queue() -> None:
+    own = using()
+    answer(own, own.ask(10.0)[1], 10.0)
+    for request in [own.ask(at)[1] for at in (10.5, 10.6, 10.8)]:
+        answer(own, request, 11.5)
+    answer(own, own.ask(now := own.due)[1], now)
+    assert own.due - now < 0.25 * T
 
 
 def test_a_long_way_is_no_queue() -> None:
