@@ -40,7 +40,7 @@ OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/d
 	tests/protocol/test_node.py tests/protocol/join/test_join_attempt.py tests/protocol/epoch/test_gossip.py \
 	tests/protocol/clusters/test_leaving.py tests/protocol/recovery/test_merge.py tests/simulation/test_world.py \
 	tests/runtime/test_cluster.py tests/runtime/test_feed.py tests/runtime/test_loop_thread.py \
-	tests/transport/test_grpc_import.py tests/runtime/test_ordinary_end.py tests/test_blocking.py tests/test_log.py \
+	tests/test_grpc_import.py tests/runtime/test_ordinary_end.py tests/test_blocking.py tests/test_log.py \
 	tests/transport/tls tests/cli/test_certs.py tests/test_values.py tests/views/test_view.py \
 	tests/locking/test_locks.py tests/work/test_guard.py tests/work/test_cancellation.py
 
@@ -181,7 +181,7 @@ availability: $(VENV)/.installed-dev
 failover: $(VENV)/.installed-failover
 	@command -v redis-server >/dev/null || \
 		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends redis-server; }
-	$(BIN)/python -m pytest -m failover $(PYTEST_FLAGS) tests/command tests/work/test_schedule.py
+	$(BIN)/python -m pytest -m failover $(PYTEST_FLAGS) tests/agent/command tests/scheduling/test_schedule.py
 
 # CHANNELS_REDIS=... is a clone of its repository, in place of a download
 ## chats behind nginx with real clients, killed workers, and the tests of channels_redis

@@ -67,11 +67,11 @@ if TYPE_CHECKING:
     from rapid.locking.claims import HeldLock
     from rapid.messaging.block import messages
     from rapid.runtime.feed import Changes
-    from rapid.runtime.lease import Lease
+    from rapid.runtime.services.lease import Lease
+    from rapid.scheduling.block import schedule
+    from rapid.ticks.status import ScheduleStatus
     from rapid.transport.tls import TLS
     from rapid.views.lock_status import LockStatus
-    from rapid.work.schedule import schedule
-    from rapid.work.schedule_status import ScheduleStatus
     from rapid.work.shards import shards
     from rapid.work.singleton import singleton
 else:
@@ -81,15 +81,15 @@ else:
         "Changes": "rapid.runtime.feed:Changes",
         "Cluster": "rapid.cluster:Cluster",
         "HeldLock": "rapid.locking.claims:HeldLock",
-        "Lease": "rapid.runtime.lease:Lease",
+        "Lease": "rapid.runtime.services.lease:Lease",
         "LockStatus": "rapid.views.lock_status:LockStatus",
-        "ScheduleStatus": "rapid.work.schedule_status:ScheduleStatus",
+        "ScheduleStatus": "rapid.ticks.status:ScheduleStatus",
         "TLS": "rapid.transport.tls:TLS",
         "blocking": "rapid.blocking",
         "discovery": "rapid.discovery",
         "locks": "rapid.locking.block:locks",
         "messages": "rapid.messaging.block:messages",
-        "schedule": "rapid.work.schedule:schedule",
+        "schedule": "rapid.scheduling.block:schedule",
         "shards": "rapid.work.shards:shards",
         "singleton": "rapid.work.singleton:singleton",
     }

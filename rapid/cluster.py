@@ -27,10 +27,10 @@ from rapid.overlay.member import (
 )
 from rapid.runtime.advertise import as_advertised
 from rapid.runtime.feed import Changes
-from rapid.runtime.lease import Lease, find_lease
 from rapid.runtime.lifetime import Lifetime
 from rapid.runtime.options import AnyFailureDetector, Options, detector_factory
 from rapid.runtime.seeds import as_seeds, is_wildcard, static
+from rapid.runtime.services.lease import Lease, find_lease
 from rapid.runtime.subscription import Callback, Subscription
 from rapid.settings import Settings
 from rapid.views.hashing import Key, Where
@@ -42,12 +42,12 @@ if TYPE_CHECKING:
     from rapid.overlay.configuration import Configuration
     from rapid.protocol.node import Node
     from rapid.runtime.health_checks import HealthCheck
-    from rapid.runtime.lease_client import LeaseClient
     from rapid.runtime.seeds import SeedProvider
+    from rapid.runtime.services.lease_client import LeaseClient
+    from rapid.ticks.status import ScheduleStatus
     from rapid.transport.tls import TLS
     from rapid.views.lock_status import LockStatus
     from rapid.views.work_status import WorkStatus
-    from rapid.work.schedule_status import ScheduleStatus
 
 
 class Cluster(Lifetime):
@@ -566,7 +566,7 @@ class Cluster(Lifetime):
         run = self._require_member()
         if not (members := self.view.offers):
             return {}
-        from rapid.runtime.survey import survey
+        from rapid.runtime.services.survey import survey
 
         return await survey(run.calls, members, timeout)
 
@@ -575,7 +575,7 @@ class Cluster(Lifetime):
         timeout: Duration = 2.0,  # noqa: ASYNC109 - as above
     ) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
         """Ask each member in :class:`rapid.locks` what it holds and awaits; as :meth:`survey_work`."""
-        from rapid.runtime.survey import survey_locks
+        from rapid.runtime.services.survey import survey_locks
 
         return await survey_locks(self._require_member(), self.view, require_seconds("timeout", timeout))
 
@@ -588,7 +588,7 @@ class Cluster(Lifetime):
         Raises:
             StateError: :meth:`start` has not returned.
         """
-        from rapid.work.schedule_admin import list_schedules
+        from rapid.ticks.admin import list_schedules
 
         return await list_schedules(self, to_seconds("timeout", timeout))
 
@@ -601,7 +601,7 @@ class Cluster(Lifetime):
             SettingsError: The cluster has no schedule of this name.
             StateError: The member is closed, or :meth:`start` has not returned.
         """
-        from rapid.work.schedule_admin import reset_schedule
+        from rapid.ticks.admin import reset_schedule
 
         await reset_schedule(self, name)
 
@@ -612,7 +612,7 @@ class Cluster(Lifetime):
             SettingsError: The cluster has no schedule of this name.
             StateError: As :meth:`reset_schedule`, or the cluster has a member of 0.2.0.
         """
-        from rapid.work.schedule_admin import delete_schedule
+        from rapid.ticks.admin import delete_schedule
 
         await delete_schedule(self, name)
 

@@ -19,6 +19,8 @@ PLAIN = {"errors", "settings", "arguments", "durations", "values"}
 """Values that every layer may use."""
 TOLD = {"views"}
 """The values that applications receive: as pure as the core."""
+HELPERS = {"concurrency", "grpc_import", "log", "log_thread", "parsing"}
+"""What knows nothing of members."""
 ALLOWED = {
     "errors": set[str](),
     "counters": set[str](),
@@ -33,13 +35,14 @@ ALLOWED = {
     "proto": PLAIN | BELOW,
     "views": PLAIN | BELOW,
     "simulation": PLAIN | BELOW | {"deprecated", "views"},
-    "studies": PLAIN | BELOW | {"simulation"},
     "deprecated": PLAIN | BELOW,
     "log_thread": set[str](),
     "log": {"log_thread"},
     "parsing": {"errors", "durations", "overlay"},
-    "transport": PLAIN | BELOW | {"deprecated", "proto", "log", "parsing"},
-    "runtime": PLAIN | BELOW | {"parsing", "views", "proto", "transport", "log", "log_thread"},
+    "concurrency": {"errors"},
+    "grpc_import": {"errors", "log"},
+    "transport": PLAIN | BELOW | HELPERS | {"deprecated", "proto"},
+    "runtime": PLAIN | BELOW | HELPERS | {"views", "proto", "transport"},
 }
 """Which layers a layer may import, besides itself. The others may import anything, but not in a circle."""
 
@@ -357,8 +360,8 @@ def test_the_check_finds_ambient_randomness(text: str, count: int, tmp_path: Pat
         ("transport", "runtime"),
         ("runtime", "work"),
         ("simulation", "runtime"),
-        ("simulation", "studies"),
-        ("studies", "cli"),
+        ("simulation", "cli"),
+        ("concurrency", "runtime"),
         ("proto", "runtime"),
         ("runtime", "simulation"),
         ("runtime", "cli"),

@@ -35,7 +35,7 @@ IO = (
 """What a program that only handles views does without."""
 UNUSED = (
     "rapid.simulation",
-    "rapid.studies",
+    "rapid.simulation.studies",
     "rapid.integrations",
     "rapid.cli",
     "rapid.work.singleton",

@@ -22,7 +22,7 @@ from benchmarks.exclusive.workers import MEMBER, Workers
 from benchmarks.output import Result, record, summarize_times
 from rapid.bench.addresses import free_addresses
 from rapid.parsing import duration
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 
 WITHIN = 60.0
 STEP = 0.1

@@ -27,7 +27,7 @@ from rapid.bench.network import Host, Network, inbound, obstacle, outbound
 from rapid.bench.peers import BUILT, build, named
 from rapid.bench.progress import Progress
 from rapid.parsing import duration
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 
 PORT = 7400
 WITHIN = 60.0

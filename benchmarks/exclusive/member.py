@@ -19,7 +19,7 @@ import rapid
 from benchmarks.exclusive.record import JOB, STEP, Writer
 from benchmarks.peers.contract import exit_with_stdin, report
 from rapid.agent.values import BASES
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 from rapid.views.hashing import RingKey
 
 DRAINING = {"weight": "0"}

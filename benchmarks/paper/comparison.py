@@ -13,7 +13,7 @@ from benchmarks.paper.plan import OURS
 from benchmarks.paper.results import Results, label
 from benchmarks.paper.tables import Figure, Table
 from rapid.bench.tables import NOTHING
-from rapid.studies.spectrum import PAPER_BOUND
+from rapid.simulation.studies.spectrum import PAPER_BOUND
 
 Published = Mapping[int, Sequence[str]]
 """By size, the values of Rapid, Rapid-C, Memberlist and ZooKeeper."""

@@ -14,9 +14,8 @@ ROOT = Path(__file__).parents[2]
 INTERNAL = {
     f"rapid.integrations.{name}"
     for name in (
-        *("asgi_keys", "asgi_messages", "asgi_owner", "asgi_streams", "asgi_tunnels", "channel_queues"),
-        *("metrics", "services", "standing", "startup", "tally", "topic", "topic_member", "topic_relay"),
-        *("asgi_identity", "asgi_lifespan", "asgi_responses"),
+        *("channel_queues", "metrics", "services", "standing", "startup", "tally"),
+        *("topic", "topic_member", "topic_relay"),
     )
 }
 """Modules that look public but are not."""

@@ -39,11 +39,11 @@ from rapid.errors import (
 )
 from rapid.integrations.health import Question, answer, problems
 from rapid.overlay.member import Endpoint, NodeId
+from rapid.ticks.status import ScheduleStatus
 from rapid.views.lock_status import LockStatus
 from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import View, ViewChange
 from rapid.views.work_status import WorkStatus
-from rapid.work.schedule_status import ScheduleStatus
 
 HEARTBEAT = 15.0
 """Seconds without an event after which a stream sends a comment as a heartbeat."""

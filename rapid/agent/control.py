@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     from rapid.cluster import Cluster
     from rapid.overlay.member import Endpoint, NodeId
     from rapid.runtime.member_run import MemberRun
+    from rapid.ticks.status import ScheduleStatus
     from rapid.views.lock_status import LockStatus
     from rapid.views.status import MemberStatus
     from rapid.views.view import View
     from rapid.views.work_status import WorkStatus
-    from rapid.work.schedule_status import ScheduleStatus
 
 UPDATE_TIMEOUT = 30.0
 """Seconds to wait for the agreement on an update."""

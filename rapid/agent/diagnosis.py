@@ -9,7 +9,7 @@ from typing import NamedTuple
 from rapid.agent.inquiry import IN_VIEW, Answer, Report
 from rapid.agent.printable import natural
 from rapid.runtime.causes import REMOVAL_REASONS, list_some
-from rapid.runtime.survey import LOCKS_PREFIX
+from rapid.runtime.services.survey import LOCKS_PREFIX
 from rapid.transport.status_client import Failure
 
 STUCK_AFTER = 30.0

@@ -14,7 +14,7 @@ from rapid.overlay.cut import Removal
 from rapid.overlay.member import Endpoint
 from rapid.overlay.rings import backward_ring, rings_of
 from rapid.parsing import normalize_address
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 from rapid.views.removals import Removed
 from rapid.views.status import MemberState
 from rapid.views.view import Change, View, ViewChange, ViewGap

@@ -6,8 +6,8 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Self, cast
 
 from rapid.blocking.member import Cluster, unwrap
+from rapid.concurrency.no_loop import require_no_loop
 from rapid.durations import Duration
-from rapid.runtime.no_loop import require_no_loop
 
 if TYPE_CHECKING:
     from rapid.locking.claims import HeldLock

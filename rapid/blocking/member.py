@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
 from rapid import cluster
 from rapid.arguments import require_callable
+from rapid.concurrency.no_loop import require_no_loop
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.log import log
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.runtime.feed import Reader
-from rapid.runtime.lease import Lease
-from rapid.runtime.no_loop import require_no_loop
 from rapid.runtime.options import AnyFailureDetector
+from rapid.runtime.services.lease import Lease
 from rapid.settings import Settings
 from rapid.views.hashing import Key, Where
 from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
@@ -30,10 +30,10 @@ from rapid.views.view import Change, View
 if TYPE_CHECKING:
     from rapid.runtime.health_checks import HealthCheck
     from rapid.runtime.seeds import SeedProvider
+    from rapid.ticks.status import ScheduleStatus
     from rapid.transport.tls import TLS
     from rapid.views.lock_status import LockStatus
     from rapid.views.work_status import WorkStatus
-    from rapid.work.schedule_status import ScheduleStatus
 
 Result = TypeVar("Result")
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Generic, Self
 
 from rapid import cluster
 from rapid.blocking.member import Cluster, unwrap
+from rapid.concurrency.no_loop import require_no_loop
 from rapid.durations import Duration
 from rapid.overlay.member import Member
-from rapid.runtime.no_loop import require_no_loop
 from rapid.views.hashing import Key, RingKey, Where
 from rapid.views.ring_changes import MakeRing
 from rapid.views.token import FencingToken
@@ -293,9 +293,9 @@ class schedule(ThreadBlock):  # noqa: N801 - it reads like a function: with bloc
         where: Where | None = None,
         handoff_timeout: Duration = 10.0,
     ) -> None:
-        from rapid.work import schedule as scheduling
+        from rapid.scheduling import block as scheduling
+        from rapid.scheduling.job import choose_name
         from rapid.work.on_thread import OnThread, requires_arguments
-        from rapid.work.schedule_job import choose_name
 
         member = unwrap(cluster)
         self._schedule = scheduling.schedule(

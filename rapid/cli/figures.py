@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 from rapid.errors import RapidError
 from rapid.simulation.errors import ScenarioError
-from rapid.studies.conflicts import Conflicts
-from rapid.studies.costs import Cost
-from rapid.studies.growth import Bootstrap, exponents
-from rapid.studies.load import Load
-from rapid.studies.spectrum import PAPER_BOUND, Spectrum
+from rapid.simulation.studies.conflicts import Conflicts
+from rapid.simulation.studies.costs import Cost
+from rapid.simulation.studies.growth import Bootstrap, exponents
+from rapid.simulation.studies.load import Load
+from rapid.simulation.studies.spectrum import PAPER_BOUND, Spectrum
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -17,11 +17,11 @@ from rapid.errors import RapidError
 from rapid.proto.codec import Encoder
 from rapid.protocol.messages import Message
 from rapid.simulation.errors import ScenarioError
-from rapid.studies.conflicts import Conflicts, ConflictStudy
-from rapid.studies.costs import Cost, CostStudy
-from rapid.studies.growth import Bootstrap, GrowthStudy, exponents
-from rapid.studies.load import Load, LoadStudy
-from rapid.studies.spectrum import PAPER_BOUND, Spectrum, SpectrumStudy
+from rapid.simulation.studies.conflicts import Conflicts, ConflictStudy
+from rapid.simulation.studies.costs import Cost, CostStudy
+from rapid.simulation.studies.growth import Bootstrap, GrowthStudy, exponents
+from rapid.simulation.studies.load import Load, LoadStudy
+from rapid.simulation.studies.spectrum import PAPER_BOUND, Spectrum, SpectrumStudy
 
 Part = TypeVar("Part")
 Measured = TypeVar("Measured")

@@ -17,9 +17,9 @@ from rapid.declarative.stored import create_tables, require_format
 from rapid.declarative.tables import Snapshot
 from rapid.durations import Duration, require_seconds
 from rapid.protocol.lease.offers import is_idle
-from rapid.runtime.thread_calls import keep_block_open
 from rapid.views.token import FencingToken
 from rapid.views.view import View
+from rapid.work.thread_calls import keep_block_open
 
 KEPT = 8
 """The number of plans whose moves are kept, so that a lagging member can reconstruct its view's placement."""

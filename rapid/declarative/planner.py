@@ -21,7 +21,7 @@ from rapid.declarative.placed import WARN_AFTER
 from rapid.declarative.published import Progress, Published, decode_error, encode_error, encode_plan
 from rapid.errors import RapidError, StateError, WaitTimeout
 from rapid.log import log
-from rapid.runtime.agreed_values import compare_and_set, read_value, values_refusal
+from rapid.runtime.services.agreed_values import compare_and_set, read_value, values_refusal
 from rapid.views.view import View
 from rapid.work.job import retry_pause
 

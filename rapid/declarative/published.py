@@ -14,7 +14,7 @@ from typing import Any
 from rapid.declarative.errors import DataError, Infeasible, SolveTimeout
 from rapid.errors import RapidError, StateError
 from rapid.overlay.agreed_values import VALUE_LIMIT, Value
-from rapid.runtime.agreed_values import read_value
+from rapid.runtime.services.agreed_values import read_value
 from rapid.views.view import View
 
 FORMAT = 1

@@ -1,7 +1,7 @@
-"""Keeps the pickles of earlier releases loading.
+"""Keeps the pickles and the import paths of earlier releases working.
 
-A pickle names each class by the module that defined it, so a module that has moved stays importable. Loading
-gives no warning: the owner of a stored pickle has nothing to correct.
+A pickle names each class by the module that defined it, so a module that has moved stays importable, and runs
+with ``python -m``. Loading gives no warning: the owner of a stored pickle has nothing to correct.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import fields
 from importlib import import_module
 from importlib.machinery import ModuleSpec
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import Any
 
 from rapid.deprecated import names
@@ -30,8 +30,32 @@ MODULES = {
     "rapid.sharding": "rapid.work.shards",
     "rapid.token": "rapid.views.token",
     "rapid.view": "rapid.views.view",
+    "rapid.command": "rapid.agent.command",
+    "rapid.studies": "rapid.simulation.studies",
+    "rapid.runtime.thread_calls": "rapid.work.thread_calls",
+    "rapid.transport.grpc_import": "rapid.grpc_import",
+    "rapid.transport.mailbox": "rapid.concurrency.mailbox",
+    "rapid.work.schedule": "rapid.scheduling.block",
+    "rapid.work.ticks": "rapid.ticks.rules",
+    **{
+        f"rapid.{former}{name}": f"rapid.{package}.{name}"
+        for former, package, modules in (
+            ("command.", "agent.command", "guard guarded runner shard_list supervisor_signals"),
+            ("integrations.asgi_", "integrations.asgi", "keys messages owner streams tunnels"),
+            ("runtime.", "concurrency", "futures no_loop"),
+            ("runtime.", "runtime.services", "agreed_values announcer clock environment kept_items"),
+            ("runtime.", "runtime.services", "lease lease_client survey"),
+            ("studies.", "simulation.studies", "conflicts costs growth load sample spectrum"),
+            ("transport.call_", "transport.calls", "client frames server service"),
+            ("work.", "ticks", "cron_syntax zones"),
+            ("work.schedule_", "scheduling", "job options singleton"),
+            ("work.schedule_", "ticks", "admin peers record status"),
+        )
+        for name in modules.split()
+    },
 }
-"""Each former module that defined a public class or function, with its successor."""
+"""Each former module with its successor."""
+_PACKAGES = ("rapid.command", "rapid.studies")
 
 _FIRST_SETTINGS = """
     k h l probe_interval probe_timeout probe_retry window failures batch_quiet batch_limit join_quiet
@@ -47,7 +71,14 @@ class _Forwarder:
     """An import finder and loader for the former modules. It is asked only when no file is found."""
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        return ModuleSpec(name, self) if name in MODULES else None  # type: ignore[arg-type]  # importlib.abc is slow to import
+        if name not in MODULES:
+            return None
+        return ModuleSpec(name, self, is_package=name in _PACKAGES)  # type: ignore[arg-type]  # importlib.abc is slow to import
+
+    def get_code(self, name: str) -> CodeType:
+        """Serve ``python -m``: a ``rapid run`` that was upgraded while it runs starts its guards that way."""
+        program = f"import runpy; runpy.run_module({MODULES[name]!r}, run_name='__main__', alter_sys=True)"
+        return compile(program, name, "exec")
 
     def create_module(self, spec: ModuleSpec) -> None:
         return None

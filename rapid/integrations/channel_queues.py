@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 
 GAP = b""
 """Stands in a queue where messages were lost."""

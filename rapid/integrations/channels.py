@@ -5,19 +5,21 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from math import inf
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import rapid
 from rapid.arguments import require_whole
 from rapid.durations import Duration, require_seconds
 from rapid.errors import MissingExtraError, SettingsError
-from rapid.integrations.asgi_messages import Receive, Scope, Send
 from rapid.integrations.channel_queues import GAP, Queues
 from rapid.integrations.topic import GivenCluster, Topic
 from rapid.log import log
 from rapid.messaging.block import require_name
-from rapid.runtime.clock import clock
-from rapid.runtime.environment import environment
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.environment import environment
+
+if TYPE_CHECKING:
+    from rapid.integrations.asgi.messages import Receive, Scope, Send
 
 try:
     import msgpack

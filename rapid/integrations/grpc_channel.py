@@ -13,9 +13,9 @@ from typing import Any, Self
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
+from rapid.grpc_import import grpc
 from rapid.integrations.services import service_address
 from rapid.overlay.member import Member
-from rapid.transport.grpc_import import grpc
 from rapid.views.hashing import HashRing, RingKey
 from rapid.views.view import Change, View
 

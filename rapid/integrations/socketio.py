@@ -10,10 +10,10 @@ from typing import Any
 
 import rapid
 from rapid.arguments import require_flag
+from rapid.concurrency.mailbox import Mailbox
 from rapid.errors import MissingExtraError, SettingsError
 from rapid.integrations.topic import GivenCluster, Topic
 from rapid.messaging.block import require_function, require_name
-from rapid.transport.mailbox import Mailbox
 
 try:
     from socketio.async_pubsub_manager import AsyncPubSubManager

@@ -24,9 +24,9 @@ from rapid.integrations.topic_relay import Relay
 from rapid.log import flushed, log
 from rapid.log_thread import FLUSH_TIMEOUT
 from rapid.messaging.block import Handler
-from rapid.runtime.clock import clock
-from rapid.runtime.environment import environment
 from rapid.runtime.loop_thread import is_forked
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.environment import environment
 
 GivenCluster = AnyCluster | Callable[[], AnyCluster]
 Result = TypeVar("Result")

@@ -9,13 +9,13 @@ from typing import Self, cast
 
 from rapid.arguments import require_bool
 from rapid.cluster import Cluster
+from rapid.concurrency.mailbox import Mailbox
 from rapid.durations import Duration
 from rapid.errors import SettingsError
 from rapid.locking.body import Body
 from rapid.locking.claims import HeldLock
 from rapid.locking.service import Service
-from rapid.runtime.clock import clock
-from rapid.transport.mailbox import Mailbox
+from rapid.runtime.services.clock import clock
 from rapid.work.steps import intercept_steps
 from rapid.work.wakeup import Wakeup
 

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING
 
+from rapid.concurrency.mailbox import Mailbox
 from rapid.errors import LeaseLost, NotExecuted, Overloaded, RapidError, StateError, WaitTimeout, WireError
 from rapid.locking.wire import BUSY, PARK, Listed, Poll, Report, Stamp, Verdict
 from rapid.log import log
-from rapid.runtime.lease import Lease
-from rapid.transport.mailbox import Mailbox
+from rapid.runtime.services.lease import Lease
 from rapid.views.token import LockToken
 from rapid.work.on_thread import Stop
 from rapid.work.state import END_BEFORE
@@ -25,7 +25,7 @@ from rapid.work.wakeup import Wakeup
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
     from rapid.protocol.outputs import LeaseRenewed
-    from rapid.runtime.lease_client import LeaseClient
+    from rapid.runtime.services.lease_client import LeaseClient
     from rapid.views.view import View
 
 CLAIMS_LIMIT = 10_000

@@ -18,7 +18,7 @@ from rapid.locking.wire import PARK, Listed, Poll, Report, Stamp, Verdict
 from rapid.log import log
 from rapid.overlay.member import LEVEL_0_4, is_known_to_speak
 from rapid.protocol.lease.drift import at_least
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 from rapid.views.view import View, ViewChange, ViewGap
 from rapid.work.assignment import find_offers
 from rapid.work.wakeup import Wakeup
@@ -26,7 +26,7 @@ from rapid.work.wakeup import Wakeup
 if TYPE_CHECKING:
     from rapid.overlay.cut import Removal
     from rapid.overlay.member import Endpoint, Member, NodeId
-    from rapid.runtime.lease_client import LeaseClient
+    from rapid.runtime.services.lease_client import LeaseClient
     from rapid.views.token import FencingToken
 
 PAUSE = 0.1

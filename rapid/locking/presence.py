@@ -10,7 +10,7 @@ from rapid.protocol.lease.offers import Offer
 from rapid.work.assignment import find_offers
 
 if TYPE_CHECKING:
-    from rapid.runtime.lease_client import Block, LeaseClient
+    from rapid.runtime.services.lease_client import Block, LeaseClient
     from rapid.views.view import View
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
-from rapid.runtime.relay import request_through
+from rapid.runtime.services.relay import request_through
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint

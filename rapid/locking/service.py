@@ -12,18 +12,18 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from rapid.arguments import require_whole
+from rapid.concurrency.futures import uncancellable_future
+from rapid.concurrency.no_loop import require_no_loop
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError
 from rapid.locking.claims import Claim, Claims, HeldLock
 from rapid.locking.grantor import Grantor, Views
 from rapid.locking.presence import Presence
-from rapid.runtime.clock import clock
-from rapid.runtime.environment import current
-from rapid.runtime.futures import uncancellable_future
-from rapid.runtime.kept_items import Kept
-from rapid.runtime.no_loop import require_no_loop
-from rapid.runtime.relay import serve_relay
-from rapid.runtime.survey import LOCKS_PREFIX, serve_lock_survey
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.environment import current
+from rapid.runtime.services.kept_items import Kept
+from rapid.runtime.services.relay import serve_relay
+from rapid.runtime.services.survey import LOCKS_PREFIX, serve_lock_survey
 from rapid.views.lock_status import LockStatus
 from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap
 from rapid.views.work_status import SAMPLE, WorkStatus

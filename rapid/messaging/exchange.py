@@ -11,19 +11,19 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from rapid.concurrency.mailbox import Mailbox
 from rapid.errors import CallError, NotExecuted, ServiceAbsent, WireError
 from rapid.messaging.batch import ALARMS, EARLY, LAST, LISTENS, MOVED, Batch
 from rapid.messaging.ledger import LEDGER_SERVICE, Account
 from rapid.messaging.peer import Peer, is_sender
 from rapid.overlay.member import Endpoint, Member
-from rapid.runtime.clock import clock
-from rapid.runtime.environment import environment
-from rapid.transport.mailbox import Mailbox
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.environment import environment
 from rapid.work.wakeup import Wakeup
 
 if TYPE_CHECKING:
     from rapid.messaging.inbox import Inbox
-    from rapid.runtime.lease_client import LeaseClient
+    from rapid.runtime.services.lease_client import LeaseClient
     from rapid.views.view import View
 
 TIMEOUT = 6.0

@@ -17,7 +17,7 @@ from rapid.errors import CallError, StateError
 from rapid.messaging.backlog import Backlog
 from rapid.messaging.batch import ALARMS, FINAL, Batch
 from rapid.overlay.member import Endpoint
-from rapid.runtime.environment import environment
+from rapid.runtime.services.environment import environment
 
 if TYPE_CHECKING:
     from rapid.runtime.member_run import MemberRun

@@ -20,13 +20,13 @@ from heapq import nlargest
 from typing import TYPE_CHECKING
 
 from rapid.messaging.peer import Peer, is_sender
-from rapid.runtime.environment import environment
+from rapid.runtime.services.environment import environment
 
 if TYPE_CHECKING:
     from rapid.messaging.exchange import Exchange
     from rapid.messaging.inbox import Inbox
     from rapid.overlay.member import Endpoint
-    from rapid.runtime.lease_client import LeaseClient
+    from rapid.runtime.services.lease_client import LeaseClient
 
 TICK = 3.0
 """Seconds between a block's looks at its peers. It counts ticks, so its own pauses are no silence."""

@@ -15,7 +15,7 @@ from rapid.protocol.outputs import (
 
 
 class Core(Protocol):
-    """The interface of a node to its driver. ``now`` is in seconds of :func:`rapid.runtime.clock.clock`."""
+    """The interface of a node to its driver. ``now`` is in seconds of the environment's clock."""
 
     @property
     def node_id(self) -> NodeId: ...

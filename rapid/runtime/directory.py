@@ -21,8 +21,8 @@ from rapid.errors import BindError, EndpointError
 from rapid.log import log
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, Member, NodeId
-from rapid.runtime.clock import wall_clock_ns
-from rapid.runtime.environment import environment
+from rapid.runtime.services.clock import wall_clock_ns
+from rapid.runtime.services.environment import environment
 
 if TYPE_CHECKING:
     from rapid.views.view import View

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING
 from xxhash import xxh64_hexdigest
 
 from rapid.log import log
-from rapid.runtime.clock import clock
 from rapid.runtime.directory import Registration, find_machine
 from rapid.runtime.presence import Presence
+from rapid.runtime.services.clock import clock
 
 if TYPE_CHECKING:
     from rapid.overlay.member import ClusterId

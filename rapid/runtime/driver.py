@@ -9,6 +9,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
+from rapid.concurrency.futures import uncancellable_future
 from rapid.errors import StateError, StateFileError
 from rapid.log import log
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
@@ -28,13 +29,12 @@ from rapid.protocol.outputs import (
     Send,
 )
 from rapid.runtime.advertise import AUTO, detect_address
-from rapid.runtime.clock import clock
 from rapid.runtime.core import Core
-from rapid.runtime.environment import Environment, environment
-from rapid.runtime.futures import uncancellable_future
 from rapid.runtime.inbox import Inbox, Received
 from rapid.runtime.options import Options
 from rapid.runtime.seeds import Directory, Discovery, lookup_timeout
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.environment import Environment, environment
 from rapid.runtime.witness import WitnessedDiscovery, Witnessing
 from rapid.transport.transport import Transport
 

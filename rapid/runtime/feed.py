@@ -13,12 +13,12 @@ from functools import partial
 from math import inf
 from typing import Self
 
+from rapid.concurrency.futures import uncancellable_future
 from rapid.errors import StateError
 from rapid.log import log
 from rapid.overlay.member import Endpoint
 from rapid.protocol.events import Outranked, VotersMissing
 from rapid.runtime.causes import explain_error
-from rapid.runtime.futures import uncancellable_future
 from rapid.runtime.journal import Journal
 from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import (

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from rapid.detection.alert import Alert, Status
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, NodeId
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 from rapid.views.removals import Heard, Removed, main_reason
 from rapid.views.view import View, ViewChange, ViewGap
 

@@ -25,16 +25,16 @@ from rapid.overlay.member import (
 )
 from rapid.runtime import sigterm
 from rapid.runtime.causes import explain_error
-from rapid.runtime.environment import environment
 from rapid.runtime.feed import Feed
 from rapid.runtime.loading import loaded
 from rapid.runtime.options import Options
 from rapid.runtime.seeds import lookup_timeout
+from rapid.runtime.services.environment import environment
 from rapid.views.view import View
 
 if TYPE_CHECKING:
-    from rapid.runtime.lease_client import LeaseClient
     from rapid.runtime.member_run import MemberRun
+    from rapid.runtime.services.lease_client import LeaseClient
 
 JOIN_REPORT_TIMEOUT = 5.0
 """Seconds to wait for the node's report that joining has failed, in addition to its own timeout."""

@@ -8,9 +8,9 @@ from concurrent.futures import Future
 from contextlib import asynccontextmanager
 from importlib import import_module
 
+from rapid.concurrency.futures import uncancellable_future
 from rapid.errors import StateError
-from rapid.runtime.environment import environment
-from rapid.runtime.futures import uncancellable_future
+from rapid.runtime.services.environment import environment
 
 
 @asynccontextmanager

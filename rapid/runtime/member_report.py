@@ -7,8 +7,8 @@ from dataclasses import asdict
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any
 
-from rapid.runtime.clock import clock
-from rapid.runtime.survey import find_grantor, lock_blocks
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.survey import find_grantor, lock_blocks
 from rapid.transport.status_service import ANSWER_LIMIT
 from rapid.views.status import MemberState
 

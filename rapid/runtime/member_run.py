@@ -12,6 +12,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
+from rapid.concurrency.futures import fail, resolve, uncancellable_future
 from rapid.detection.failure_detector import WindowedDetector
 from rapid.errors import JoinError, MetadataError, QuorumError, StateError, StateFileError
 from rapid.overlay.member import (
@@ -39,18 +40,17 @@ from rapid.protocol.outputs import (
 )
 from rapid.runtime import process_exit
 from rapid.runtime.causes import explain_join
-from rapid.runtime.clock import wall_clock_origin
 from rapid.runtime.contained import contained
 from rapid.runtime.core import Core
 from rapid.runtime.driver import Driver
 from rapid.runtime.event_log import Lifecycle
 from rapid.runtime.feed import Feed
-from rapid.runtime.futures import fail, resolve, uncancellable_future
-from rapid.runtime.lease_client import LeaseClient
 from rapid.runtime.member_report import encode_report
 from rapid.runtime.options import Options
 from rapid.runtime.self_check import SelfCheck
-from rapid.runtime.survey import has_locks
+from rapid.runtime.services.clock import wall_clock_origin
+from rapid.runtime.services.lease_client import LeaseClient
+from rapid.runtime.services.survey import has_locks
 from rapid.views.translator import ChangeTranslator
 from rapid.views.view import View, ViewChange, ViewGap
 
@@ -314,7 +314,7 @@ class MemberRun:
         if is_bootstrapped(view.size, view.version, self._expected):
             resolve(self._joined, view)
         if not self._relays and has_locks(view):
-            from rapid.runtime.relay import serve_relay  # most clusters never need it
+            from rapid.runtime.services.relay import serve_relay  # most clusters never need it
 
             # the two ends of a bad link may be the only members in a block of locks
             self._relays = True

@@ -17,8 +17,8 @@ from rapid.protocol.outputs import (
     QuorumLost,
 )
 from rapid.runtime import causes
-from rapid.runtime.clock import clock
-from rapid.runtime.survey import find_grantor, lock_blocks
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.survey import find_grantor, lock_blocks
 from rapid.views.removals import main_reason
 from rapid.views.status import MemberState
 
@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from rapid.runtime.driver import Driver
     from rapid.runtime.event_log import Lifecycle
     from rapid.runtime.feed import Feed
-    from rapid.runtime.lease_client import LeaseClient
     from rapid.runtime.options import Options
+    from rapid.runtime.services.lease_client import LeaseClient
     from rapid.transport.reachability import Outage
 
 JOIN_PATIENCE = 5.0

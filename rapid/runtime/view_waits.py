@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextvars import copy_context
 from typing import Protocol
 
-from rapid.runtime.lease import current
+from rapid.runtime.services.lease import current
 from rapid.views.view import View
 
 Predicate = Callable[[View], bool]

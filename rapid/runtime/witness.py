@@ -11,8 +11,8 @@ from typing import NoReturn
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.protocol.recovery.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT, wait_unit
-from rapid.runtime.clock import clock
 from rapid.runtime.seeds import Discovery, SeedProvider
+from rapid.runtime.services.clock import clock
 from rapid.settings import Settings
 
 WITNESS = "the witness"

@@ -10,9 +10,9 @@ import itertools
 from ipaddress import IPv4Address
 from typing import Any
 
+from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
 from rapid.testing.streams import EOF, Server, Stream
-from rapid.transport.grpc_import import grpc
 from rapid.transport.grpc_options import Options
 from rapid.transport.transport import virtual_hosts
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any, NoReturn, Protocol
 
 from rapid.errors import BindError
-from rapid.transport.grpc_import import grpc
+from rapid.grpc_import import grpc
 from rapid.transport.grpc_options import Options
 
 Metadata = Sequence[tuple[str, str | bytes]]

@@ -19,7 +19,7 @@ from rapid.cluster import Cluster
 from rapid.durations import Duration
 from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
-from rapid.runtime.environment import current, environment
+from rapid.runtime.services.environment import current, environment
 from rapid.settings import Settings
 from rapid.testing.engine.process import Machine, Process
 from rapid.testing.engine.scheduler import Scheduler

@@ -15,7 +15,7 @@ from rapid.arguments import require_bool, require_callable, require_whole
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError, StateError
-from rapid.runtime.environment import environment
+from rapid.runtime.services.environment import environment
 from rapid.settings import Settings
 from rapid.testing.engine.runner import run_to_end
 from rapid.testing.faults import Fault

@@ -9,8 +9,8 @@ from collections import Counter
 from typing import Any
 
 from rapid.errors import TLSError
+from rapid.grpc_import import grpc
 from rapid.log import log
-from rapid.transport.grpc_import import grpc
 from rapid.transport.tls import TLS, Material, Name, covers, fingerprint_files, load, names_of
 
 RELOADED = "certificates reloaded"

@@ -11,9 +11,9 @@ from typing import Any, Protocol
 
 from rapid.deprecated.wire import FRAME_TOO_LARGE
 from rapid.errors import IdentityError, WireError
+from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
 from rapid.transport.capacity import Openings
-from rapid.transport.grpc_import import grpc
 from rapid.transport.grpc_options import channel_options
 from rapid.transport.handshake import handshake_problem
 from rapid.transport.resolver import Resolver, explained, is_address

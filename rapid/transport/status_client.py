@@ -6,7 +6,7 @@ import asyncio
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from rapid.transport.grpc_import import grpc
+from rapid.grpc_import import grpc
 from rapid.transport.grpc_options import call_channel_options
 from rapid.transport.handshake import handshake_problem
 from rapid.transport.outbound_stream import await_greeting, explain, resolve

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from rapid.transport.grpc_import import grpc
+from rapid.grpc_import import grpc
 from rapid.transport.streams import ENDED, SERVER_METADATA
 
 STATUS_METHOD = "/rapid.v1.Status/Ask"

@@ -8,12 +8,12 @@ from collections import Counter, deque
 from typing import TYPE_CHECKING, Any, Protocol
 
 from rapid.errors import IdentityError, WireError
+from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
 from rapid.proto.frames import MESSAGE_LIMIT, ByteBudget, FrameReader, FrameWriter, is_accepted
 from rapid.proto.pieces import Encoded
 from rapid.protocol.messages import Header, Message
 from rapid.settings import Settings
-from rapid.transport.grpc_import import grpc
 from rapid.transport.rearming_timeout import RearmingTimeout
 
 if TYPE_CHECKING:

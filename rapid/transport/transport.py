@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from rapid.deprecated.wire import refuse_pieces
 from rapid.errors import BindError, TLSError
+from rapid.grpc_import import grpc, let_children_end, require_usable, warn_at_fork
 from rapid.log import log
 from rapid.overlay.member import Endpoint
 from rapid.proto.codec import Encoder
@@ -22,7 +23,6 @@ from rapid.protocol.messages import Header, JoinRequest, Message, ObserveRequest
 from rapid.settings import Settings
 from rapid.transport.capacity import Capacity, Openings, capacity
 from rapid.transport.free_port import try_bind
-from rapid.transport.grpc_import import grpc, let_children_end, require_usable, warn_at_fork
 from rapid.transport.grpc_options import Options, server_options
 from rapid.transport.outbound_stream import OutboundStream, tcp_listens
 from rapid.transport.pure_protobuf import warn_of_pure_protobuf

@@ -19,7 +19,7 @@ from rapid.work.supervisor import Supervisor
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Member
-    from rapid.runtime.lease_client import LeaseClient
+    from rapid.runtime.services.lease_client import LeaseClient
     from rapid.settings import Settings
     from rapid.views.view import View
     from rapid.work.job import Job

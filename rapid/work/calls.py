@@ -8,7 +8,7 @@ from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
 from rapid.errors import HandlerError, NotExecuted, Overloaded, PlacementError
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 from rapid.views.hashing import Key
 from rapid.work.assignment import find_offers, fingerprint, item_id
 from rapid.work.origin import Origin, find_origin
@@ -16,7 +16,7 @@ from rapid.work.reporter import explain_no_owner
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint, Member
-    from rapid.transport.call_frames import Payload
+    from rapid.transport.calls.frames import Payload
     from rapid.work.state import BlockState
 
 SIZE_LIMIT = 64 * 1024 * 1024

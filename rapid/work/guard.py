@@ -11,7 +11,7 @@ import sys
 from collections.abc import Coroutine
 from typing import Any, Protocol
 
-from rapid.runtime.lease import Lease
+from rapid.runtime.services.lease import Lease
 from rapid.work import steps
 from rapid.work.steps import Result, Step, Task, guards
 

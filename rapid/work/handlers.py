@@ -7,14 +7,14 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Generic
 
 from rapid.errors import LeaseLost
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 from rapid.views.hashing import Key
 from rapid.work.calls import HOLD, NOT_READY, RAISED, RESULT, Request, call_service, check_bytes
 from rapid.work.origin import Origin
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
-    from rapid.transport.call_frames import Payload
+    from rapid.transport.calls.frames import Payload
     from rapid.work.reporter import Reporter
     from rapid.work.state import BlockState
     from rapid.work.term import Term

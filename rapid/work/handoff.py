@@ -8,7 +8,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Generic
 
 from rapid.errors import LeaseLost
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 from rapid.views.hashing import Key
 from rapid.work.calls import check_bytes
 

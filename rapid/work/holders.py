@@ -10,8 +10,8 @@ from collections.abc import Callable
 from math import inf
 from typing import TYPE_CHECKING, Any, cast
 
-from rapid.runtime.clock import clock
-from rapid.runtime.kept_items import ask_kept_items
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.kept_items import ask_kept_items
 from rapid.work.steps import start_task
 
 if TYPE_CHECKING:

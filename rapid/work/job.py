@@ -10,7 +10,7 @@ from rapid.arguments import require_bool, require_callable, require_flag, requir
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError
 from rapid.protocol.lease.drift import at_least
-from rapid.runtime.environment import environment
+from rapid.runtime.services.environment import environment
 from rapid.views.hashing import Key
 from rapid.views.token import FencingToken
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from rapid.arguments import require_callable
 from rapid.errors import LeaseLost, SettingsError
-from rapid.runtime.lease import Lease, current
+from rapid.runtime.services.lease import Lease, current
 
 
 class Stop(threading.Event):

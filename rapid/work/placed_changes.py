@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Generic, Self
 
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
-from rapid.runtime.clock import clock
 from rapid.runtime.feed import BUFFER, Changes
+from rapid.runtime.services.clock import clock
 from rapid.views.hashing import Key
 from rapid.views.view import Change, Evicted, OtherClusterFound, RejoinFailed, View, ViewChange, ViewGap
 from rapid.work.assignment import Table

@@ -10,13 +10,13 @@ from rapid.arguments import require_callable
 from rapid.durations import Duration, to_seconds
 from rapid.errors import StateError
 from rapid.overlay.member import Member
-from rapid.runtime.thread_calls import ThreadCalls
 from rapid.views.hashing import Where
 from rapid.views.token import FencingToken
 from rapid.views.view import View
 from rapid.work.assignment import Assignment, Table
 from rapid.work.block import Block, Host, read_lease
 from rapid.work.job import Job, choose_handoff_timeout
+from rapid.work.thread_calls import ThreadCalls
 
 
 class _WithoutItem:

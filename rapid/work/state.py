@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
     from rapid.protocol.lease.offers import Offer
     from rapid.protocol.outputs import LeaseRenewed
-    from rapid.runtime.lease_client import Block, LeaseClient, Version
+    from rapid.runtime.services.lease_client import Block, LeaseClient, Version
     from rapid.views.token import FencingToken
     from rapid.views.view import View
     from rapid.work.job import Job

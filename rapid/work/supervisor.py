@@ -10,13 +10,13 @@ from itertools import islice
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic
 
+from rapid.concurrency.futures import uncancellable_future
 from rapid.errors import MetadataError
 from rapid.log import log
 from rapid.protocol.lease.offers import Offer
 from rapid.protocol.lease.ownership import GOES_ON, Loss
-from rapid.runtime.clock import clock
-from rapid.runtime.futures import uncancellable_future
-from rapid.runtime.kept_items import Kept
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.kept_items import Kept
 from rapid.views.hashing import Key
 from rapid.views.view import (
     Evicted,
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
     from rapid.protocol.outputs import LeaseRenewed
     from rapid.runtime.feed import Changes
-    from rapid.runtime.lease_client import LeaseClient
+    from rapid.runtime.services.lease_client import LeaseClient
     from rapid.work.job import Job
 
 STARTS_AT_ONCE = 500

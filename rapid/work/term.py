@@ -10,9 +10,9 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Generic, Self
 
 from rapid.errors import LeaseLost, StateError
-from rapid.runtime.clock import clock
 from rapid.runtime.contained import is_own_end
-from rapid.runtime.lease import Lease, current
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.lease import Lease, current
 from rapid.views.hashing import Key
 from rapid.work.guard import Guard
 from rapid.work.job import MAX_RETRY_FACTOR, retry_pause

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Generic
 from weakref import WeakValueDictionary
 
 from rapid.errors import NotExecuted, OutcomeUnknown, StateError
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 from rapid.views.hashing import Key
 from rapid.work.assignment import find_offers, fingerprint, item_id
 from rapid.work.calls import FIRST_PAUSE, HOLD, LONGEST_PAUSE, SIZE_LIMIT, copy_from

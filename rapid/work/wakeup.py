@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from math import inf
 
-from rapid.runtime.clock import clock
+from rapid.runtime.services.clock import clock
 
 
 class Wakeup:

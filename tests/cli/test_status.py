@@ -14,8 +14,8 @@ import rapid
 from rapid import Cluster, Settings
 from rapid.cli import main
 from rapid.discovery import directory
+from rapid.grpc_import import grpc
 from rapid.runtime import member_report
-from rapid.transport.grpc_import import grpc
 from rapid.transport.status_service import BURST, RATE, STATUS_METHOD
 from tests.support.internals import transport_of
 from tests.support.ports import free_port

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import pkgutil
 from pathlib import Path
 
 import pytest
@@ -19,14 +20,6 @@ NEEDS = {
     "prometheus": {"prometheus_client"},
     "opentelemetry": {"opentelemetry"},
     "asgi": set[str](),
-    "asgi_identity": set[str](),
-    "asgi_keys": set[str](),
-    "asgi_lifespan": set[str](),
-    "asgi_responses": set[str](),
-    "asgi_messages": set[str](),
-    "asgi_owner": set[str](),
-    "asgi_streams": set[str](),
-    "asgi_tunnels": set[str](),
     "channel_queues": set[str](),
     "channels": {"channels", "django", "msgpack"},
     "socketio": {"socketio"},
@@ -70,13 +63,15 @@ def test_using_the_library_loads_no_integration_and_no_extra() -> None:
 
 
 def test_each_integration_is_known_here() -> None:
-    modules = {file.stem for file in (PACKAGE / "integrations").glob("*.py")} - {"__init__"}
+    modules = {module.name for module in pkgutil.iter_modules([PACKAGE / "integrations"])}
     assert modules == set(NEEDS)
 
 
 @pytest.mark.parametrize("module", NEEDS)
 def test_an_integration_imports_what_its_extra_has(module: str) -> None:
-    assert named_by(PACKAGE / "integrations" / f"{module}.py") & set(EXTRAS) == NEEDS[module]
+    path = PACKAGE / "integrations" / module
+    files = path.glob("*.py") if path.is_dir() else [path.with_suffix(".py")]
+    assert set().union(*map(named_by, files)) & set(EXTRAS) == NEEDS[module]
 
 
 def test_the_library_does_not_know_its_integrations() -> None:

@@ -19,7 +19,7 @@ from typing import Any
 
 import rapid
 from benchmarks.peers.contract import exit_with_stdin, report
-from rapid.transport import call_client
+from rapid.transport.calls import client as call_client
 
 from . import store
 

@@ -14,7 +14,8 @@ from rapid.locking.presence import Presence
 from rapid.overlay.member import LEVEL_0_3, NodeId, level_of
 from rapid.protocol.context import Context
 from rapid.protocol.membership import Membership
-from rapid.runtime import member_run, relay
+from rapid.runtime import member_run
+from rapid.runtime.services import relay
 from rapid.testing import VirtualNetwork
 from rapid.work.guard import Guard
 from rapid.work.supervisor import Supervisor

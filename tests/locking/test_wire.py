@@ -11,9 +11,9 @@ import rapid
 from rapid.errors import WireError
 from rapid.locking import claims
 from rapid.locking.wire import Listed, Poll, Report
-from rapid.runtime import relay
+from rapid.runtime.services import relay
 from rapid.testing import virtual
-from rapid.transport.call_frames import NAME_LIMIT
+from rapid.transport.calls.frames import NAME_LIMIT
 from tests.locking.stage import Stage
 
 RUBBISH = [

@@ -20,7 +20,7 @@ from rapid.declarative import Placed, Placement, placed_shards
 from rapid.declarative.errors import Superseded
 from rapid.runtime.directory import Registration
 from rapid.runtime.state_file import StateFile
-from rapid.work.schedule_record import Progress
+from rapid.ticks.record import Progress
 
 from .surface.running import wait_until
 from .write_stored import MACHINE, PERIOD, POLICY, describe_state

@@ -154,8 +154,8 @@ async def write_work(folder):
     """Keep the state file of a sole voter that has run a schedule and published a plan."""
     from rapid.declarative import placed_shards
     from rapid.runtime.state_file import StateFile
-    from rapid.work.schedule import read_clock
-    from rapid.work.ticks import SECOND
+    from rapid.scheduling.block import read_clock
+    from rapid.ticks.rules import SECOND
 
     ticks = asyncio.Queue()
 
@@ -168,7 +168,7 @@ async def write_work(folder):
 
     with (
         tempfile.TemporaryDirectory() as scratch,
-        mock.patch("rapid.work.schedule.read_clock", read_earlier_clock),
+        mock.patch("rapid.scheduling.block.read_clock", read_earlier_clock),
     ):
         with closing(sqlite3.connect(f"{scratch}/shards.sqlite")) as db:
             db.executescript(SCHEMA)

@@ -14,7 +14,7 @@ from rapid.integrations import health
 from rapid.locking.grantor import Views
 from rapid.log import Log
 from rapid.protocol.outputs import LeaseRenewed
-from rapid.runtime.survey import find_grantor
+from rapid.runtime.services.survey import find_grantor
 from rapid.testing import VirtualNetwork
 from tests.support.internals import driver_of
 

@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from rapid.grpc_import import grpc
 from rapid.transport import status_service
-from rapid.transport.grpc_import import grpc
 from rapid.transport.status_service import StatusService
 
 

@@ -22,10 +22,10 @@ from rapid import (
 )
 from rapid.overlay.member import ClusterId
 from rapid.protocol.outputs import Installed, LeaseRenewed
-from rapid.runtime.clock import clock
-from rapid.runtime.environment import MACHINE
 from rapid.runtime.feed import Feed
-from rapid.runtime.lease_client import LeaseClient
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.environment import MACHINE
+from rapid.runtime.services.lease_client import LeaseClient
 
 ANY = "127.0.0.1:0"
 CLUSTER, OTHER = "c" * 32, "d" * 32

@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 import rapid
 from rapid import FencingToken, HashRing, QuorumLost, View
-from rapid.runtime.lease import current
+from rapid.runtime.services.lease import current
 from tests.support.waiting import until
 
 from .fakes import CLUSTER, ME, WINNER, Stage, change

@@ -9,8 +9,8 @@ from math import inf
 import pytest
 
 from rapid import Lease, LeaseLost, SettingsError
-from rapid.runtime.clock import clock
-from rapid.runtime.lease import current
+from rapid.runtime.services.clock import clock
+from rapid.runtime.services.lease import current
 from rapid.work.on_thread import OnThread, Stop
 
 WHAT = "a function"

@@ -9,7 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 import rapid
-from rapid.runtime.environment import MACHINE
+from rapid.runtime.services.environment import MACHINE
 from rapid.work.job import retry_pause
 from tests.support.processes import run_python
 from tests.support.waiting import until
@@ -113,7 +113,7 @@ async def test_a_child_task_takes_no_step_after_the_lease(style):
 
     async def child():
         steps.append("one")
-        time.sleep(stage.lease.until - rapid.runtime.clock.clock() + 0.01)  # noqa: ASYNC251 - as if stopped
+        time.sleep(stage.lease.until - rapid.runtime.services.clock.clock() + 0.01)  # noqa: ASYNC251 - as if stopped
         try:
             await asyncio.sleep(0)
             steps.append("two")
@@ -192,7 +192,7 @@ async def test_the_hold_of_a_new_cluster_is_not_reported_as_a_missing_lease(monk
 
 async def test_a_lease_that_stays_missing_is_reported(monkeypatch):
     monkeypatch.setattr("rapid.work.reporter.LEASE_GRACE", 0)
-    monkeypatch.setattr("rapid.runtime.lease_client.LeaseClient.on_renewed", lambda *_: None)
+    monkeypatch.setattr("rapid.runtime.services.lease_client.LeaseClient.on_renewed", lambda *_: None)
     with capture_logs() as logs:
         async with (
             rapid.Cluster("127.0.0.1:0", settings=rapid.Settings.local()) as cluster,

@@ -9,8 +9,9 @@ from typing import NamedTuple
 import rapid
 from rapid.protocol.lease import own_lease, ownership
 from rapid.protocol.lease.drift import at_least
+from rapid.scheduling import block as schedule
 from rapid.transport.calls import Calls
-from rapid.work import guard, schedule
+from rapid.work import guard
 from rapid.work.handoff import HandOff
 from rapid.work.supervisor import Supervisor
 from rapid.work.transfer import Transfers

@@ -9,8 +9,8 @@ from functools import partial
 from math import inf, sqrt
 from typing import TYPE_CHECKING, Any
 
+from rapid.grpc_import import grpc
 from rapid.testing.streams import BROKEN, EOF, Server, Stream
-from rapid.transport.grpc_import import grpc
 from rapid.transport.grpc_options import Options
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from rapid.errors import StateError
-from rapid.runtime.environment import environment
+from rapid.runtime.services.environment import environment
 
 if TYPE_CHECKING:
     from rapid.testing.engine.scheduler import Scheduler

@@ -10,7 +10,7 @@ from random import Random
 from typing import Any
 
 from rapid.runtime import process_exit
-from rapid.runtime.environment import Environment
+from rapid.runtime.services.environment import Environment
 from rapid.testing.engine.loop import Loop
 from rapid.testing.engine.scheduler import Handle, Scheduler
 from rapid.views.status import MemberStatus

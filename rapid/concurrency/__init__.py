@@ -1,0 +1,1 @@
+"""Helpers for threads, tasks and event loops. They know nothing of members."""

@@ -1,0 +1,454 @@
+"""ASGI middleware that serves each request on the owner of its key. It needs no extra."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, suppress
+from math import inf
+from typing import Any, TypedDict, Unpack
+from urllib.parse import quote, unquote
+
+import rapid
+from rapid.arguments import require_bool, require_callable, require_whole
+from rapid.durations import Duration, require_seconds
+from rapid.errors import (
+    HandlerError,
+    NotExecuted,
+    OutcomeUnknown,
+    ServiceAbsent,
+    SettingsError,
+    StateError,
+    WireError,
+)
+from rapid.integrations.asgi.identity import claim, find_marks
+from rapid.integrations.asgi.keys import path_key, route_path
+from rapid.integrations.asgi.lifespan import OwnLifespan, lacks_lifespan
+from rapid.integrations.asgi.messages import (
+    EVENT_STREAM,
+    NOT_EXECUTED,
+    STREAM,
+    UNKNOWN,
+    Application,
+    Message,
+    Receive,
+    Scope,
+    Send,
+    announced_size,
+    encode_request,
+    header,
+    read_body,
+    replay_response,
+    report,
+    respond,
+)
+from rapid.integrations.asgi.owner import (
+    CLUSTER,
+    FORWARDED_LIMIT,
+    FULL,
+    ORDINARY,
+    WATCH_DELAY,
+    Owner,
+    Waiting,
+    has_moved,
+)
+from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Client, download, relay
+from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
+from rapid.log import log
+from rapid.overlay.member import LEVEL_0_3
+from rapid.runtime.services.environment import environment
+from rapid.work.assignment import fingerprint
+from rapid.work.shards import shards
+
+__all__ = ["ShardMiddleware"]
+
+_BODY_LIMIT = 63 * 1024 * 1024
+"""A call carries 64 MiB, headers included."""
+_FIRST_PAUSE, _LONGEST_PAUSE = 0.02, 0.25
+"""Seconds between the attempts to reach the owner of a WebSocket or a stream."""
+
+
+class _ShardOptions(TypedDict, total=False):
+    """The arguments that :class:`ShardMiddleware` passes on to :func:`rapid.shards`."""
+
+    save: Callable[[Any], Awaitable[bytes | None]]
+    restore: Callable[[Any, bytes | None], Awaitable[object]]
+    drain: Callable[[Any, rapid.FencingToken], Awaitable[object]]
+    ring: Callable[[rapid.View], rapid.HashRing]
+    even: bool
+    handoff_timeout: Duration
+    retry: Duration | None
+    move_after: int | None
+    hung_after: Duration
+    move_when_hung: bool
+    successor_timeout: Duration | None
+    cancel_tasks: bool
+
+
+class _Shards(shards[Any]):
+    """Keeps saved state through a reload, in which a server stops its workers before it has new ones."""
+
+    _successor_grace = inf
+
+
+class ShardMiddleware:
+    """Serves each HTTP request on the member that owns its key, whichever replica received it.
+
+    The application's lifespan must put a started :class:`rapid.Cluster` in its state as ``rapid_cluster``, as
+    :func:`rapid.integrations.fastapi.lifespan` does. A replica owns shards only after its start-up, and hands
+    them off before its shutdown. Add this middleware last: only the HTTP request travels to the owner, not
+    what outer middleware has put in its scope.
+
+    A request with a key runs under the owner's lease, and finds ``shard`` and ``fencing_token`` in
+    ``request.state``. Every request finds the block of :func:`rapid.shards` there as ``shards``. Responses
+    are buffered until the application returns, which includes background tasks. A response without a
+    ``Content-Length`` becomes a stream instead, if it has events that the request accepts, or once it
+    outgrows ``body_limit``.
+
+    A request that was not executed gets 503 and is safe to repeat. One whose outcome is unknown gets 504. The
+    header ``Rapid-Outcome`` marks both.
+
+    WebSockets and streams are forwarded in both directions, with flow control. They are cancelled when their
+    shard moves or its owner fails, and a WebSocket is then closed with code 1012.
+
+    The application on the owner sees its client's disconnect, and its exceptions reach its own handlers.
+
+    Args:
+        app: The ASGI application.
+        key: A path with one placeholder, such as ``"/tenants/{tenant}"``, which also covers the paths below
+            it. The key follows the type that the route of Starlette or FastAPI gives it, so ``42`` and
+            ``042`` are one ``int``; for other frameworks write ``{tenant:int}``, ``:float`` or ``:uuid``. Or
+            a function of the ASGI scope that returns the key, or None. A request without a key is served
+            where it arrives.
+        shards: The number of shards, or their names. It must be equal on all replicas.
+        name: The name of the block.
+        run: Runs for each shard while this member owns it, as in :func:`rapid.shards`.
+        stream: A function of the ASGI scope that tells whether an HTTP request is a stream from its start,
+            whatever its response is.
+        redirect: Whether a WebSocket or a stream is redirected with 307 where its owner has a server address
+            of its own, as the ``url`` in its metadata. A browser's WebSocket is forwarded in any case.
+        timeout: Seconds that a request may take, including the wait for a shard that is moving. A WebSocket
+            or a stream waits so long for its owner.
+        body_limit: The most bytes in the body of a request with a key (413 beyond it), and in a response
+            that is no stream.
+        application: The name of the application. Where members share a directory, one with another name is
+            refused at its start. By default one is refused that shares no route with a key, of the same
+            package, with those that run. So give a name when a deployment renames all of them.
+        options: Further arguments of :func:`rapid.shards`, such as ``save``, ``restore`` and ``drain``.
+
+    Raises:
+        SettingsError: An argument is not valid.
+    """
+
+    def __init__(
+        self,
+        app: Application,
+        *,
+        key: str | Callable[[Scope], str | None],
+        shards: Any = 64,
+        name: str = "http",
+        run: Callable[[Any, rapid.FencingToken], Awaitable[object]] | None = None,
+        stream: Callable[[Scope], bool] | None = None,
+        redirect: bool = True,
+        timeout: Duration = 30.0,
+        body_limit: int = 16 * 1024 * 1024,
+        application: str | None = None,
+        **options: Unpack[_ShardOptions],
+    ) -> None:
+        self._app = app
+        self._key = path_key(key, self._find_routes) if isinstance(key, str) else key
+        require_callable("key", self._key, "a path such as '/tenants/{tenant}', or a function of the scope")
+        self._is_stream = stream
+        if stream is not None:
+            require_callable("stream", stream, "a function of the scope")
+        for field, function in (("key", key), ("stream", stream)):
+            if inspect.iscoroutinefunction(function):
+                raise SettingsError(field, f"{function!r} is async; give a plain function of the scope")
+        require_bool("redirect", redirect)
+        timeout = require_seconds("timeout", timeout)
+        if not timeout > 0:
+            raise SettingsError("timeout", f"{timeout} s; take more than 0")
+        require_whole("body_limit", body_limit, 0, _BODY_LIMIT)
+        if application is not None and not (isinstance(application, str) and application):
+            raise SettingsError("application", f"{application!r} is not a name; give some text")
+        self._application = application
+        self._key_prefix = key.partition("{")[0] if isinstance(key, str) else ""
+        self._shards = shards
+        self._run = run
+        self._redirect = redirect
+        self._timeout = timeout
+        self._body_limit = body_limit
+        self._options: dict[str, Any] = {**options, "name": name}
+        self._lifespan: Scope = {}
+        self._block: Any = None
+        self._has_warned = False
+        self._own_lifespan: OwnLifespan | None = None
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve one ASGI connection."""
+        if scope["type"] != "lifespan" and lacks_lifespan(scope):
+            if self._own_lifespan is None or self._own_lifespan.failure is not None:
+                self._own_lifespan = OwnLifespan(self._serve_lifespan, scope)
+            scope = await self._own_lifespan.complete(scope)
+        if scope["type"] == "lifespan":
+            await self._serve_lifespan(scope, receive, send)
+        elif (key := self._key(scope)) is None:
+            await self._app(scope, receive, send)
+        elif self._block is None:
+            raise StateError(
+                "ShardMiddleware is not running: enable the server's lifespan, and add the middleware to the "
+                "main application, because a mounted one has no lifespan"
+            )
+        elif announced_size(scope) > self._body_limit:
+            await respond(scope, send, 413, f"The body is larger than {self._body_limit} bytes.")
+        elif scope["type"] == "websocket" or self._accepts_events(scope) or self._marks_stream(scope):
+            await self._connect(self._block.shard_of(key), scope, receive, send)
+        else:
+            await self._forward(self._block.shard_of(key), scope, receive, send, self._timeout)
+
+    def _marks_stream(self, scope: Scope) -> bool:
+        return self._is_stream is not None and self._is_stream(scope)
+
+    def _accepts_events(self, scope: Scope) -> bool:
+        """Return whether a request may be answered with events. It is an ordinary request until then."""
+        return (
+            self._is_stream is None and scope["type"] == "http" and EVENT_STREAM in header(scope, b"accept")
+        )
+
+    async def _serve_lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Run the block between the end of the application's start-up and the beginning of its shutdown."""
+        self._lifespan = scope
+        answered = False
+
+        async def send_after_entering(message: Message) -> None:
+            nonlocal answered
+            if message["type"] == "lifespan.startup.complete":
+                await self._enter(block)
+            answered = True
+            await send(message)
+
+        async def receive_after_leaving() -> Message:
+            message = await receive()
+            if message["type"] == "lifespan.shutdown":
+                await block.aclose()
+            return message
+
+        try:
+            async with AsyncExitStack() as block:
+                await self._app(scope, receive_after_leaving, send_after_entering)
+        except Exception as error:
+            if not answered:  # otherwise servers assume that there is no lifespan, and start
+                await send({"type": "lifespan.startup.failed", "message": repr(error)})
+            raise
+
+    async def _enter(self, stack: AsyncExitStack) -> None:
+        cluster = self._lifespan.get("state", {}).get(CLUSTER)
+        if not isinstance(cluster, rapid.Cluster):
+            raise StateError(
+                "ShardMiddleware found no cluster: create the application with "
+                "lifespan=rapid.integrations.fastapi.lifespan(...), or yield that lifespan's state from yours"
+            )
+        # with a ring, the owners may be another application on purpose, as behind a gateway
+        if self._application or "ring" not in self._options:
+            marks = self._application or find_marks(
+                self._app, self._find_routes(), lambda path: path.startswith(self._key_prefix)
+            )
+            try:
+                await claim(stack, cluster, self._options["name"], marks)
+            except SettingsError:
+                # after an error the member would only close, and the other application would lose a voter
+                with suppress(rapid.LeaveTimeout):
+                    await cluster.leave()
+                raise
+        self._cluster, name = cluster, fingerprint(self._options["name"])
+        self._tunnels = Tunnels(cluster.lease_client, f"asgi:tunnels:{name}")
+        stack.push_async_callback(self._tunnels.close)
+        owner = self._owner = Owner(
+            self._app, self._lifespan, self._tunnels, self._run, self._timeout, self._body_limit
+        )
+        self._service = f"asgi:open:{name}"
+        stack.callback(cluster.lease_client.member.calls.serve(self._service, owner.accept))
+        block = owner.block = _Shards(cluster, self._shards, owner.hold, handle=owner.handle, **self._options)
+        self._block = self._lifespan["state"]["shards"] = await stack.enter_async_context(block)
+
+    def _find_routes(self) -> Any:
+        """Return the routes of the application, through the middleware around them."""
+        app: Any = self._app
+        while app is not None and not hasattr(app, "routes"):
+            app = getattr(app, "app", None)
+        return getattr(app or self._lifespan.get("app"), "routes", ())
+
+    async def _forward(self, shard: Any, scope: Scope, receive: Receive, send: Send, seconds: float) -> None:
+        """Serve an ordinary request by one call to the owner."""
+        if (body := await read_body(receive, self._body_limit)) is None:
+            return
+        if len(body) > self._body_limit:
+            await respond(scope, send, 413, f"The body is larger than {self._body_limit} bytes.")
+            return
+        # the owner watches this tunnel if its application asks whether the client is still there
+        tunnel = self._tunnels.open(environment().random.getrandbits(64))
+        client = Client(scope, receive, send, self._body_limit)
+        waiting = self._owner.waiting[tunnel.id] = Waiting(client.send)
+        tunnel.on_end = waiting.gone.set
+        watching: list[asyncio.Task[None]] = []
+
+        async def watch() -> None:
+            if (await client.receive())["type"] == "http.disconnect":
+                tunnel.close()
+
+        loop = asyncio.get_running_loop()
+        timer = loop.call_later(WATCH_DELAY, lambda: watching.append(loop.create_task(watch())))
+        me, events = str(self._cluster.endpoint), self._accepts_events(scope)
+        request = encode_request(scope, body, tunnel=tunnel.id, sender=me, streams=True, events=events)
+        try:
+            try:
+                response = await self._block.call(shard, request, timeout=seconds)
+                if response.startswith(STREAM):
+                    await self._pass_stream(client, tunnel, waiting, response.removeprefix(STREAM))
+                    return
+            finally:
+                timer.cancel()
+                for task in watching:
+                    task.cancel()
+                tunnel.close()
+                waiting.is_answered.set()
+                del self._owner.waiting[tunnel.id]
+        except NotExecuted:
+            # the reasons name addresses of members, which clients must not learn
+            await respond(scope, send, 503, "The request was not executed; retry it.", NOT_EXECUTED)
+        except OutcomeUnknown:
+            await respond(scope, send, 504, "The request may have been executed.", UNKNOWN)
+        except HandlerError as error:  # the owner runs 0.2.0, or its error handler has failed
+            report(error)
+            await respond(scope, send, 500, "Internal Server Error")
+        else:
+            if waiting.error is not None:
+                scope.update(waiting.scope)
+                raise waiting.error
+            await self._replay(response, scope, send)
+
+    async def _replay(self, response: bytes, scope: Scope, send: Send) -> None:
+        try:
+            await replay_response(response, send)
+        except WireError:
+            self._cluster._count("malformed:call")
+            await respond(scope, send, 504, "The request may have been executed.", UNKNOWN)
+
+    async def _pass_stream(self, client: Client, tunnel: Tunnel, waiting: Waiting, at: bytes) -> None:
+        """Pass on a response that has become a stream on the member at this address."""
+        if (task := waiting.stream) is not None:
+            waiting.is_answered.set()
+            try:
+                await asyncio.wait([task])
+            finally:
+                task.cancel()
+            await client.finish(MOVED if has_moved(task) else DONE)
+            return
+        if owner := next(
+            (one for one in self._cluster.view.members if str(one.endpoint).encode() == at), None
+        ):
+            self._tunnels.connect(tunnel, owner)
+        else:
+            tunnel.close()
+        await download(client, tunnel, lambda: client.is_gone)
+
+    async def _connect(self, shard: Any, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve a WebSocket or a stream here, forward it or redirect it, once its shard has an owner."""
+        client, loop = Client(scope, receive, send, self._body_limit), asyncio.get_running_loop()
+        deadline, pause = loop.time() + self._timeout, _FIRST_PAUSE
+        is_ordinary = self._accepts_events(scope)
+        while (left := deadline - loop.time()) > 0:
+            owner = self._block.owner(shard)
+            is_elsewhere = owner is not None and owner.node_id != self._cluster.node_id
+            if is_ordinary and not is_elsewhere and (owner is not None or self._owner.serves(shard)):
+                await self._forward(shard, scope, receive, send, left)
+                return
+            if not is_ordinary and self._owner.serves(shard):
+                await self._serve_here(shard, client)
+                return
+            if is_elsewhere:
+                if (location := self._location(owner, scope)) is not None:
+                    await respond(scope, send, 307, "", [(b"location", location)])
+                    return
+                try:
+                    answer = await self._serve_there(shard, client, owner, left)
+                    if answer == ORDINARY:
+                        await self._forward(shard, scope, receive, send, max(deadline - loop.time(), pause))
+                    if answer != FULL:
+                        return
+                    self._warn(
+                        owner, f"it serves {FORWARDED_LIMIT} connections of others, which is the limit"
+                    )
+                    break
+                except NotExecuted as error:
+                    if isinstance(error, ServiceAbsent) and owner.node_id.level < LEVEL_0_3:
+                        self._warn(owner, "it runs an older release, and has no url of its own")
+                        break
+            await asyncio.sleep(min(pause, left))
+            pause = min(2 * pause, _LONGEST_PAUSE)
+        await respond(scope, send, 503, "The request was not executed; retry it.", NOT_EXECUTED)
+
+    async def _serve_here(self, shard: Any, client: Client) -> None:
+        try:
+            was_cancelled = await self._owner.connect(shard, client.scope, client.receive, client.send)
+        except Exception:
+            if client.scope["type"] == "websocket":  # each server would end it in a way of its own
+                with suppress(OSError, RuntimeError):  # the client may be gone
+                    await client.finish(FAILED)
+            if not client.is_too_large:  # otherwise it has failed at the disconnect that it was given
+                raise
+            was_cancelled = False
+        await client.finish(MOVED if was_cancelled else DONE)
+
+    async def _serve_there(self, shard: Any, client: Client, owner: rapid.Member, seconds: float) -> bytes:
+        """Relay a connection to the owner, or return its answer ``FULL`` or ``ORDINARY``.
+
+        An owner of 0.3.0 never answers ``ORDINARY``: there, only this path can carry events.
+
+        Raises :class:`NotExecuted` when another attempt may succeed.
+        """
+        tunnel = self._tunnels.open(environment().random.getrandbits(64), owner)
+        events = self._accepts_events(client.scope)
+        request = encode_request(client.scope, b"", tunnel=tunnel.id, shard=repr(shard), events=events)
+        calls = self._cluster.lease_client.member.calls
+        opening = asyncio.ensure_future(calls.request(owner.endpoint, self._service, request, seconds))
+        tunnel.on_end = opening.cancel  # the owner was removed, or has answered through the tunnel
+        try:
+            await asyncio.wait([opening])
+            if not opening.cancelled() and opening.result() in (FULL, ORDINARY):
+                return opening.result()
+            await relay(client, tunnel)
+        except OutcomeUnknown:
+            await client.finish(MOVED)
+        finally:
+            tunnel.close()
+        return b""
+
+    def _location(self, owner: rapid.Member, scope: Scope) -> bytes | None:
+        """Return the URL of a request at the owner's own server, or None where a redirect would not help."""
+        url, me = owner.metadata.get("url", "").rstrip("/"), self._cluster.me
+        if not (self._redirect and (found := re.fullmatch(r"https?://([!-~]+)", url))):
+            return None
+        is_shared = me is not None and url == me.metadata.get("url", "").rstrip("/")
+        if is_shared or found[1].lower().encode() == header(scope, b"host").lower():
+            return None
+        if scope["type"] == "websocket":
+            if header(scope, b"origin") and owner.node_id.level >= LEVEL_0_3:
+                return None  # browsers follow no redirect of a WebSocket
+            url = url.replace("http", "ws", 1)
+        # without the root path, which no proxy removes on the way to that server
+        wanted, raw = route_path(scope), (scope.get("raw_path") or b"").decode("latin-1")
+        tail = "/" + raw.split("/", len(scope["path"].removesuffix(wanted).split("/")))[-1]
+        path = next((one for one in (tail, raw) if unquote(one) == wanted), quote(wanted))
+        query: bytes = scope.get("query_string", b"")
+        return (url + path).encode("latin-1") + (b"?" + query if query else b"")
+
+    def _warn(self, owner: rapid.Member, reason: str) -> None:
+        self._cluster._count("connections_not_forwarded")
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "a WebSocket or a stream cannot be forwarded", peer=str(owner.endpoint), reason=reason
+            )

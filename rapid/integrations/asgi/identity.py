@@ -1,0 +1,92 @@
+"""Tells two applications that share a directory by mistake from two versions of one application.
+
+A deployment adds and removes routes, and moves its code to another folder. So neither all routes nor a path
+can identify an application. Two are the same if they share one *mark*: a route with a key, in one package.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+import re
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Any
+
+import rapid
+from rapid.errors import SettingsError
+from rapid.runtime.seeds import Directory
+from rapid.runtime.services.environment import environment
+
+_ATTEMPTS, _LONGEST_PAUSE = 4, 0.3
+"""Two applications that start at once may each see the other, and both step back."""
+_PLACEHOLDER = re.compile(r"{[^}]*}")
+_FRAMEWORKS = ("starlette", "fastapi", "django", "channels", "rapid", "functools")
+"""Their routes, such as ``/docs``, are in every application."""
+
+
+def find_marks(app: Any, routes: Iterable[Any], has_key: Callable[[str], bool]) -> list[str]:
+    """Return the marks of an application. One without such routes has only that of its package, if any."""
+    marks = {
+        f"{package} {_PLACEHOLDER.sub('{}', path)}"
+        for path, endpoint in _list_routes(routes, "")
+        if (package := _find_package(endpoint)) and has_key(path)
+    }
+    # an object's module may be that of some middleware, which a deployment adds
+    own = _find_package(app) if inspect.isfunction(app) else os.environ.get("DJANGO_SETTINGS_MODULE", "")
+    if own and not marks:
+        marks.add(own.partition(".")[0])
+    return sorted(marks)
+
+
+async def claim(stack: AsyncExitStack, cluster: rapid.Cluster, name: str, marks: list[str] | str) -> None:
+    """Record the application of a block in its member's directory, until the stack is closed.
+
+    ``marks`` may be the name that the user has given. Raises :class:`SettingsError` beside another one.
+    """
+    if not isinstance(directory := cluster._options.seeds, Directory):
+        return
+    from rapid.runtime.directory import Claim
+
+    for attempt in range(_ATTEMPTS):
+        await asyncio.sleep(attempt and environment().random.uniform(0, _LONGEST_PAUSE))
+        own = Claim(directory.path, cluster._options.cluster_name)
+        stack.callback(own.close)
+        others = [one.get("marks") for one in own.make(block=name, marks=marks) if one.get("block") == name]
+        if not (rivals := [theirs for theirs in others if _differ(marks, theirs)]):
+            return
+        own.close()
+    raise SettingsError(
+        "cluster_name",
+        f"another application runs the block {name!r} in the directory {directory.path}, and would serve "
+        f"this one's requests: it has {rivals[0]!r:.200}, and this one {marks!r:.200}; give each its own "
+        "cluster_name, or, if this is a new version of that one, pass application='NAME' to ShardMiddleware",
+    )
+
+
+def _differ(mine: list[str] | str, theirs: object) -> bool:
+    if isinstance(mine, list) and isinstance(theirs, list):
+        return bool(mine and theirs) and not any(mark in theirs for mark in mine)
+    # a name that only one side gives is the user's word that they are one
+    return isinstance(mine, str) and isinstance(theirs, str) and mine != theirs
+
+
+def _list_routes(routes: Iterable[Any], prefix: str) -> Iterator[tuple[str, Any]]:
+    # newer releases of FastAPI keep included routers nested
+    for route in getattr(sys.modules.get("fastapi.routing"), "iter_route_contexts", iter)(routes):
+        path = prefix + (getattr(route, "path", None) or "")
+        if (endpoint := getattr(route, "endpoint", None)) is not None:
+            yield path, endpoint
+        else:
+            yield from _list_routes(getattr(route, "routes", None) or (), path)
+
+
+def _find_package(function: object) -> str:
+    module = str(getattr(function, "__module__", ""))
+    if module in ("__main__", "__mp_main__"):  # a server may import the same file under its name
+        module = Path(getattr(sys.modules[module], "__file__", "")).stem
+    package = module.partition(".")[0]
+    return "" if package in _FRAMEWORKS else package

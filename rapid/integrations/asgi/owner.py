@@ -1,0 +1,351 @@
+"""The owner's side of ``ShardMiddleware``: runs the application for the shards of this member."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from collections.abc import Awaitable, Callable
+from contextvars import Context, copy_context
+from dataclasses import dataclass, field
+from typing import Any
+
+import rapid
+from rapid.errors import LeaseLost, NotExecuted, WireError
+from rapid.integrations.asgi.messages import (
+    STREAM,
+    UNKNOWN,
+    Application,
+    Message,
+    Receive,
+    Scope,
+    Send,
+    decode_request,
+    encode_response,
+    report,
+    respond,
+)
+from rapid.integrations.asgi.responses import record_response
+from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Remote
+from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
+from rapid.work.guard import create_guarded_task
+
+CLUSTER = "rapid_cluster"
+"""The key of the member in the lifespan's state."""
+WATCH_DELAY = 0.05
+"""Seconds before a request's client is watched for a disconnect. Most requests are over by then."""
+FORWARDED_LIMIT = 16384
+"""The most WebSockets and streams that a member serves for the others."""
+FULL = b"full"
+"""The answer to one more."""
+ORDINARY = b"ordinary"
+"""The answer to a request that only accepts events: send it as a call, and its response will decide."""
+
+
+@dataclass
+class Waiting:
+    """An ordinary request of this member's own server, in case that this member turns out to own it."""
+
+    send: Send
+    gone: asyncio.Event = field(default_factory=asyncio.Event)
+    error: Exception | None = None
+    scope: Scope = field(default_factory=dict)
+    stream: asyncio.Task[Any] | None = None
+    """The application's task, once its response has become a stream."""
+    is_answered: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when the call has returned. Until then its timeout may still answer the client."""
+
+    async def send_streamed(self, message: Message) -> None:
+        await self.is_answered.wait()
+        if self.gone.is_set():
+            await asyncio.sleep(0)  # an application that keeps sending must not block the event loop
+        else:
+            await self.send(message)
+
+
+@dataclass
+class _Term:
+    """A shard while it runs on this member, with its open WebSockets and streams."""
+
+    token: rapid.FencingToken
+    context: Context
+    connections: dict[asyncio.Task[Any], None] = field(default_factory=dict)
+
+    def add(self, task: asyncio.Task[Any]) -> None:
+        self.connections[task] = None
+        task.add_done_callback(self.connections.pop)
+
+
+class _Caller:
+    """The member that waits for the response to an ordinary request."""
+
+    def __init__(
+        self,
+        cluster: rapid.Cluster,
+        tunnels: Tunnels,
+        forwarding: Scope,
+        local: Waiting | None,
+        timeout: float,
+    ) -> None:
+        self.local = local
+        self.gone = asyncio.Event() if local is None else local.gone
+        self.tunnel: Tunnel | None = None
+        self.is_streaming = False
+        self._cluster = cluster
+        self._tunnels = tunnels
+        self._forwarding = forwarding
+        self._loop = asyncio.get_running_loop()
+        self._timers = [self._loop.call_later(timeout, self.gone.set)]
+
+    def takes_stream(self, has_events: bool) -> bool:
+        """Return whether the caller can pass a stream on. Members of 0.3.0 cannot."""
+        return "sender" in self._forwarding and bool(
+            self._forwarding.get("events" if has_events else "streams")
+        )
+
+    def watch(self) -> None:
+        """Have a disconnect of the client reported here."""
+        if "sender" in self._forwarding and self.local is None and len(self._timers) == 1:
+            self._timers.append(self._loop.call_later(WATCH_DELAY, self.open_tunnel))
+
+    def open_tunnel(self) -> Tunnel | None:
+        if self.tunnel is None and not self.gone.is_set():
+            if (sender := self._cluster.view.member(self._forwarding["sender"])) is None:
+                self.gone.set()
+            else:
+                self.tunnel = self._tunnels.open(self._forwarding["tunnel"], sender)
+                self.tunnel.on_end = self.gone.set
+                self.tunnel.post(b"")
+        return self.tunnel
+
+    def stop_timers(self) -> None:
+        for timer in self._timers:
+            timer.cancel()
+
+
+class Owner:
+    """Serves requests and connections under the lease of their shard."""
+
+    block: rapid.shards[Any]
+
+    def __init__(
+        self,
+        app: Application,
+        lifespan: Scope,
+        tunnels: Tunnels,
+        run: Callable[[Any, rapid.FencingToken], Awaitable[object]] | None,
+        timeout: float,
+        body_limit: int,
+    ) -> None:
+        self.waiting: dict[int, Waiting] = {}
+        self._app = app
+        self._lifespan = lifespan
+        self._cluster: rapid.Cluster = lifespan["state"][CLUSTER]
+        self._tunnels = tunnels
+        self._run = run
+        self._timeout = timeout
+        self._body_limit = body_limit
+        self._terms: dict[str, tuple[Any, _Term]] = {}
+        """By the ``repr`` of the shard, which is how other members name it."""
+        self._forwarded = 0
+
+    async def hold(self, shard: Any, token: rapid.FencingToken) -> None:
+        """Accept WebSockets and streams for as long as a shard runs here."""
+        term = _Term(token, copy_context())
+        self._terms[repr(shard)] = shard, term
+        try:
+            if self._run is not None:
+                await self._run(shard, token)
+            await asyncio.Future()
+        finally:
+            del self._terms[repr(shard)]
+            for connection in term.connections:
+                connection.cancel()
+            if term.connections:
+                await asyncio.wait(list(term.connections))
+
+    def serves(self, shard: Any) -> bool:
+        """Return whether a shard runs here, and is not about to move."""
+        owner = self.block.owner(shard)
+        return repr(shard) in self._terms and (owner is None or owner.node_id == self._cluster.node_id)
+
+    async def handle(self, shard: Any, payload: bytes, token: rapid.FencingToken) -> bytes:
+        """Run an ordinary request, and return its whole response, or ``STREAM``."""
+        scope, body = self._decode(payload)
+        forwarding = scope.pop("rapid", {})
+        self._complete(scope, self._lifespan["state"], shard, token)
+        local = self.waiting.get(forwarding.get("tunnel"))
+        caller = _Caller(self._cluster, self._tunnels, forwarding, local, self._timeout)
+        try:
+            return await self._run_request(shard, scope, body, caller)
+        except LeaseLost:
+            raise  # the caller learns that the outcome is unknown
+        except Exception as error:
+            self._cluster._count("calls_failed")
+            if local is not None and forwarding["tunnel"] in self.waiting:
+                local.error, local.scope = error, scope
+                return b""
+            answer = self._answer_error(error)
+            return await record_response(answer, scope, b"", self._body_limit, asyncio.Event(), caller.watch)
+        finally:
+            caller.stop_timers()
+            if caller.tunnel is not None and not caller.is_streaming:
+                caller.tunnel.close()
+
+    async def _run_request(self, shard: Any, scope: Scope, body: bytes, caller: _Caller) -> bytes:
+        """Run the application on a task that can outlive the call: a hand-off waits for calls only."""
+        early: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+
+        async def begin(has_events: bool) -> Send | None:
+            if not caller.takes_stream(has_events) or early.done():
+                return None
+            stream = self._begin_stream(shard, scope, caller, own[0])
+            if isinstance(stream, bytes):
+                early.set_result(stream)
+                return await asyncio.Future()  # until the call cancels the application
+            caller.is_streaming = True
+            early.set_result(STREAM + str(self._cluster.endpoint).encode())
+            return stream
+
+        async def run() -> bytes:
+            own.append(asyncio.current_task())  # an eager task runs before its creation has returned
+            return await record_response(
+                self._app, scope, body, self._body_limit, caller.gone, caller.watch, begin
+            )
+
+        own: list[Any] = []
+        task = create_guarded_task(run())
+        try:
+            await asyncio.wait([task, early], return_when=asyncio.FIRST_COMPLETED)
+            return early.result() if early.done() else task.result()
+        finally:
+            if not (caller.is_streaming or task.done()):
+                task.cancel()
+                await asyncio.wait([task])
+
+    def _begin_stream(
+        self, shard: Any, scope: Scope, caller: _Caller, task: asyncio.Task[Any]
+    ) -> Send | bytes:
+        """Make a request one of its shard's connections, and return its ``send``; or return a refusal."""
+        _, term = self._terms.get(repr(shard), (None, None))
+        if caller.local is None and self._forwarded >= FORWARDED_LIMIT:
+            self._cluster._count("connections_not_forwarded")
+            return encode_response(503, UNKNOWN, b"The owner serves too many streams.")
+        tunnel = caller.open_tunnel() if caller.local is None else None
+        if term is None or caller.gone.is_set():
+            return encode_response(504, UNKNOWN, b"The request may have been executed.")
+        term.add(task)
+        if caller.local is not None:
+            caller.local.stream = task
+            return caller.local.send_streamed
+        assert tunnel is not None, "otherwise the caller is gone"
+
+        def end(task: asyncio.Task[Any]) -> None:
+            self._forwarded -= 1
+            try:
+                tunnel.close(MOVED if has_moved(task) else DONE)
+            except Exception as error:
+                report(error)
+                tunnel.close(FAILED)
+
+        self._forwarded += 1
+        task.add_done_callback(end)
+        return Remote(scope, tunnel).send
+
+    def _decode(self, payload: bytes) -> tuple[Scope, bytes]:
+        try:
+            return decode_request(payload)
+        except WireError:
+            self._cluster._count("malformed:call")
+            raise NotExecuted("the request is malformed") from None
+
+    async def accept(self, at: rapid.Endpoint, request: bytes) -> bytes:
+        """Begin to serve a WebSocket or a stream whose client is connected to another member."""
+        scope, _ = self._decode(request)
+        forwarding, sender = scope.pop("rapid", {}), self._cluster.view.member(at)
+        if forwarding.get("events"):
+            return ORDINARY
+        shard, term = self._terms.get(forwarding.get("shard"), (None, None))
+        if sender is None or term is None or not self.serves(shard):
+            raise NotExecuted("the shard does not run there")
+        if self._forwarded >= FORWARDED_LIMIT:
+            return FULL
+        self._forwarded += 1
+        scope["state"] = self._lifespan["state"]
+        self._tunnels.spawn(
+            self._serve_remote(shard, scope, self._tunnels.open(forwarding["tunnel"], sender))
+        )
+        return b""
+
+    async def connect(self, shard: Any, scope: Scope, receive: Receive, send: Send) -> bool:
+        """Run a WebSocket or a stream, and return whether it was cancelled because its shard has ended."""
+        if repr(shard) not in self._terms:
+            return True
+        _, term = self._terms[repr(shard)]
+        self._complete(scope, scope["state"], shard, term.token)
+
+        async def serve() -> None:
+            await self._app(scope, receive, send)
+
+        task = term.context.copy().run(create_guarded_task, serve())
+        term.add(task)
+        try:
+            await asyncio.wait([task])
+        finally:
+            task.cancel()
+        return has_moved(task)
+
+    async def _serve_remote(self, shard: Any, scope: Scope, tunnel: Tunnel) -> None:
+        client, how = Remote(scope, tunnel), MOVED
+        try:
+            how = MOVED if await self.connect(shard, scope, client.receive, client.send) else DONE
+        except Exception as error:
+            how = FAILED
+            if scope["type"] == "http" and not client.has_sent:
+                await self._answer_error(error)(scope, client.receive, client.send)
+                how = DONE
+            elif not isinstance(error, ConnectionResetError):
+                report(error)
+        finally:
+            self._forwarded -= 1
+            tunnel.close(how)
+
+    def _complete(self, scope: Scope, state: Scope, shard: Any, token: rapid.FencingToken) -> None:
+        scope["state"] = {**state, "shard": shard, "fencing_token": token}
+        if "app" in self._lifespan:
+            scope.setdefault("app", self._lifespan["app"])
+
+    def _answer_error(self, error: Exception) -> Application:
+        """Return an application that logs an exception, and answers as this member's server would.
+
+        Starlette's handler for unexpected errors is outside of all middleware, where no forwarded request
+        passes. So a copy of it gets the exception.
+        """
+
+        async def fail(scope: Scope, receive: Receive, send: Send) -> None:
+            raise error
+
+        async def answer(scope: Scope, receive: Receive, send: Send) -> None:
+            report(error)
+            layer = getattr(self._lifespan.get("app"), "middleware_stack", None)
+            while layer is not None and type(layer).__name__ != "ServerErrorMiddleware":
+                layer = getattr(layer, "app", None)
+            if layer is None:
+                await respond(scope, send, 500, "Internal Server Error")
+                return
+            handler = copy.copy(layer)
+            handler.app = fail
+            try:
+                await handler(scope, receive, send)
+            except Exception as raised:
+                if raised is not error:  # it passes the exception on after its response
+                    raise
+
+        return answer
+
+
+def has_moved(task: asyncio.Task[Any]) -> bool:
+    """Return whether a connection's task has ended with its shard. Raises the application's exception."""
+    if task.cancelled() or isinstance(task.exception(), LeaseLost):
+        return True
+    task.result()
+    return False

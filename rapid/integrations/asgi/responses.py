@@ -1,0 +1,128 @@
+"""Buffers the response to an ordinary request, until it is complete or turns out to be a stream.
+
+The response decides that, never the request: a client must not choose its own timeout and limits.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from rapid.errors import StateError
+from rapid.integrations.asgi.messages import (
+    EVENT_STREAM,
+    UNKNOWN,
+    Application,
+    Message,
+    Scope,
+    Send,
+    encode_response,
+    header,
+)
+
+BeginStream = Callable[[bool], Awaitable[Send | None]]
+"""Takes whether the response has events. Returns where a stream goes, or None when it may not be one."""
+
+
+class _Recorder:
+    """The ``receive`` and ``send`` of an ordinary request."""
+
+    def __init__(
+        self,
+        body: bytes,
+        limit: int,
+        gone: asyncio.Event,
+        watch: Callable[[], None],
+        begin: BeginStream | None,
+    ) -> None:
+        self.start: Message = {}
+        self.body = bytearray()
+        self.is_complete = False
+        self.stream: Send | None = None
+        self._unread: list[Message] = [{"type": "http.request", "body": body, "more_body": False}]
+        self._limit = limit
+        self._gone = gone
+        self._watch = watch
+        self._begin = begin
+
+    async def receive(self) -> Message:
+        if self._unread:
+            return self._unread.pop()
+        if not self._gone.is_set():  # without a wait otherwise: is_disconnected() cancels any
+            self._watch()
+            await self._gone.wait()
+        return {"type": "http.disconnect"}
+
+    async def send(self, message: Message) -> None:
+        if self.stream is not None:
+            await self.stream(message)
+        elif message["type"] == "http.response.start":
+            self.start.update(message, headers=list(message.get("headers", ())))
+            if self._has_events:
+                await self._try_stream()
+        elif message["type"] == "http.response.body":
+            await self._add(message.get("body", b""), has_more=message.get("more_body", False))
+
+    @property
+    def _has_events(self) -> bool:
+        return header(self.start, b"content-type").startswith(EVENT_STREAM)
+
+    async def _add(self, piece: bytes, *, has_more: bool) -> None:
+        self.body += piece
+        if len(self.body) > self._limit:
+            if not (has_more and await self._try_stream()):
+                raise StateError(
+                    f"the response exceeds body_limit={self._limit}: raise it, or mark it with stream="
+                )
+        elif not has_more:
+            self.is_complete = True
+            self._gone.set()
+        elif self._has_events and not header(self.start, b"content-length"):
+            raise StateError("this response is a stream: mark its request with stream=")
+        elif self._gone.is_set():
+            raise ConnectionResetError("the client has disconnected")
+
+    async def _try_stream(self) -> bool:
+        """Pass the response so far on as a stream, unless it has a fixed length. Return whether it is one."""
+        if self._begin is None or header(self.start, b"content-length"):
+            return False
+        self.stream = await self._begin(self._has_events)
+        if self.stream is None:
+            return False
+        await self.stream(self.start)
+        if body := bytes(self.body):
+            self.body.clear()
+            await self.stream({"type": "http.response.body", "body": body, "more_body": True})
+        return True
+
+
+async def record_response(
+    app: Application,
+    scope: Scope,
+    body: bytes,
+    limit: int,
+    gone: asyncio.Event,
+    watch: Callable[[], None],
+    begin: BeginStream | None = None,
+) -> bytes:
+    """Run an application and return its whole response, or nothing when that has become a stream.
+
+    ``gone`` is set once nobody waits for it. ``watch`` is called whenever the application waits for that.
+    """
+    response = _Recorder(body, limit, gone, watch, begin)
+    try:
+        await app(scope, response.receive, response.send)
+    except Exception as error:
+        if response.is_complete:
+            asyncio.get_running_loop().call_exception_handler(
+                {"message": "Exception in ASGI application after its response", "exception": error}
+            )
+        elif not (gone.is_set() and isinstance(error, ConnectionResetError)):
+            raise
+    if response.stream is not None:
+        return b""
+    if response.is_complete:
+        return encode_response(response.start["status"], response.start["headers"], bytes(response.body))
+    if gone.is_set():
+        return encode_response(504, UNKNOWN, b"The request may have been executed.")
+    raise StateError("the application returned without finishing its response")

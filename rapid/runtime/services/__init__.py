@@ -1,0 +1,1 @@
+"""The interface between a member and its features."""
