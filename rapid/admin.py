@@ -106,7 +106,7 @@ class Admin:
         try:
             if not isinstance(cluster, Cluster):
                 raise StateError("no member: pass one to Admin, or use rapid.integrations.fastapi.lifespan")
-            cluster._require_same_process()
+            cluster._services.require_same_process()
         except StateError as problem:
             return JSONResponse({"error": str(problem)}, 503)
         if self._mounted is None or self._mounted[0] is not cluster:  # a lifespan may start another member
@@ -131,7 +131,7 @@ class AdminServer:
             raise MissingExtraError("Admin.serve", "agent", missing.name) from missing
         if self._thread is not None:
             raise StateError("this block can be entered once; call serve() again")
-        self._cluster._require_same_process()
+        self._cluster._services.require_same_process()
         listening = bound(self._listen, "another address")  # from now on, connections wait for the thread
         host = self._listen.host
         if is_wildcard(host):
@@ -146,7 +146,7 @@ class AdminServer:
         return url
 
     def __exit__(self, *exception: object) -> None:
-        if self._thread is not None and self._cluster._is_mine:  # a forked child has no such thread
+        if self._thread is not None and self._cluster._services.is_mine:  # a forked child has no such thread
             self._cluster._feed.admin_url = None
             self._stop.set_result(None)
             self._thread.join()
@@ -193,7 +193,7 @@ class _Routes(routes.Admin):
 
 
 def _find_recorder(cluster: Cluster) -> Recorder:
-    cluster._require_same_process()
+    cluster._services.require_same_process()
     with cluster._feed.lock:
         if (recorder := _recorders.get(cluster._feed)) is None:
             recorder = _recorders[cluster._feed] = Recorder(cluster)

@@ -36,11 +36,9 @@ from rapid.settings import Settings
 from rapid.views.hashing import Key, Where
 from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
 from rapid.views.status import MemberState, MemberStatus
-from rapid.views.view import View, ViewChange, ViewGap
+from rapid.views.view import View
 
 if TYPE_CHECKING:
-    from rapid.overlay.configuration import Configuration
-    from rapid.protocol.node import Node
     from rapid.runtime.health_checks import HealthCheck
     from rapid.runtime.seeds import SeedProvider
     from rapid.runtime.services.lease_client import LeaseClient
@@ -265,7 +263,7 @@ class Cluster(Lifetime):
             metadata = checked_metadata(metadata)
         if votes is not None:
             require_bool("votes", votes)
-        run = self._require_member()
+        run = self._services.require_run()
         if self._feed.departs:
             raise StateError("the member is leaving")
         try:
@@ -301,7 +299,11 @@ class Cluster(Lifetime):
                 version 0.2.0 or older. Also when the voter has returned meanwhile.
             WaitTimeout: The voters have not agreed in time.
         """
-        seat, timeout, run = as_endpoint(endpoint), to_seconds("timeout", timeout), self._require_member()
+        seat, timeout, run = (
+            as_endpoint(endpoint),
+            to_seconds("timeout", timeout),
+            self._services.require_run(),
+        )
         before = self.view.version
         await asyncio.wrap_future(run.release_seat(seat))
         view = await self.wait_for(
@@ -330,7 +332,7 @@ class Cluster(Lifetime):
                 some cluster answers. Nothing has changed.
             StateError: This process is not a member, or was closed meanwhile. Nothing has changed.
         """
-        return await asyncio.wrap_future(self._require_member(or_resuming=True).force_new_cluster())
+        return await asyncio.wrap_future(self._services.require_run(or_resuming=True).force_new_cluster())
 
     @property
     def view(self) -> View:
@@ -339,7 +341,7 @@ class Cluster(Lifetime):
         Raises:
             StateError: :meth:`start` has not returned.
         """
-        return self._require_view()
+        return self._services.require_view()
 
     @property
     def status(self) -> MemberStatus:
@@ -347,7 +349,7 @@ class Cluster(Lifetime):
 
         It never blocks, and can be read on any thread, also before :meth:`start` and after the end.
         """
-        self._require_same_process()
+        self._services.require_same_process()
         return self._feed.status
 
     @property
@@ -363,7 +365,7 @@ class Cluster(Lifetime):
         use :func:`rapid.singleton` for work that must run on the leader only, and its token where two
         leaders would do harm.
         """
-        self._require_same_process()
+        self._services.require_same_process()
         with self._feed.lock:
             status, confirmed = self.status, self._feed.confirmed
         me = self._in_view(status)
@@ -387,7 +389,7 @@ class Cluster(Lifetime):
         Raises:
             StateError: The member does not listen yet.
         """
-        return self._require_bound().endpoint
+        return self._services.require_bound().endpoint
 
     @property
     def settings(self) -> Settings:
@@ -403,12 +405,12 @@ class Cluster(Lifetime):
         Raises:
             StateError: The member does not listen yet.
         """
-        return self._require_bound().node_id
+        return self._services.require_bound().node_id
 
     @property
     def stats(self) -> Counter[str]:
         """A copy of the member's counters, such as messages sent, received, dropped and rejected."""
-        self._require_same_process()
+        self._services.require_same_process()
         counts = deprecated.Counts(self._run.counts() if self._run is not None else {})
         if failed := self._feed.callbacks_failed:
             counts["callbacks_failed"] = failed
@@ -424,7 +426,7 @@ class Cluster(Lifetime):
         Raises:
             StateError: :meth:`start` has not returned.
         """
-        self._require_view()
+        self._services.require_view()
         return self._feed.reader()
 
     def ring_changes(self, keys: Keys[Key], *, ring: MakeRing = View.ring) -> AsyncIterator[RingChange[Key]]:
@@ -474,15 +476,12 @@ class Cluster(Lifetime):
             require_callable("predicate", predicate, "a function of a view")
         if self._feed.closed:
             raise StateError("the member is closed")
-        changes = self.changes()
+        self._services.require_view()
         try:
             async with asyncio.timeout(timeout) as limit:
-                async for change in changes:
-                    if not isinstance(change, ViewChange | ViewGap):
-                        continue
-                    view = change.view
-                    if view.size >= (size or 0) and (predicate is None or predicate(view)):
-                        return view
+                return await self._feed.wait_for(
+                    lambda view: view.size >= (size or 0) and (predicate is None or predicate(view))
+                )
         except TimeoutError as error:
             if not limit.expired():
                 raise
@@ -493,9 +492,6 @@ class Cluster(Lifetime):
             found = f"{self.view.size} present in version {self.view.version}"
             problem = f"timed out after {timeout} s waiting for {wanted} ({found})"
             raise WaitTimeout(self._feed.explain(problem)) from error
-        finally:
-            changes.close()
-        raise StateError("the member was closed before such a view came")
 
     def subscribe(self, callback: Callback) -> Callable[[], None]:
         """Call back with every change, in order, and with the newest view first.
@@ -511,12 +507,12 @@ class Cluster(Lifetime):
             A function that ends the subscription.
         """
         require_callable("callback", callback, "a function of a change")
-        self._require_same_process()
+        self._services.require_same_process()
         subscription = Subscription(self._feed, callback)
         try:
             asyncio.get_running_loop()
         except RuntimeError:
-            if self._started:
+            if self._services.has_started:
                 raise StateError("subscribe() after start() must be called from an event loop") from None
             self._on_start.append(subscription.begin)
         else:
@@ -530,25 +526,25 @@ class Cluster(Lifetime):
         Raises:
             StateError: The member does not listen yet.
         """
-        return find_lease(self._require_bound().lease)
+        return find_lease(self._services.require_bound().lease)
 
     @property
     def lease_client(self) -> LeaseClient:
-        """The interface on which :class:`rapid.singleton` and :class:`rapid.shards` are built.
+        """The object by which :class:`rapid.singleton` and :class:`rapid.shards` share the member's lease.
 
         Applications do not need it, and it may change between releases.
 
         Raises:
             StateError: :meth:`start` has not returned.
         """
-        self._require_view()
-        return self._require_bound().lease
+        self._services.require_view()
+        return self._services.require_bound().lease
 
     @property
     def work(self) -> tuple[WorkStatus, ...]:
         """The status of each singleton and each block of shards on this member. It never blocks."""
-        self._require_same_process()
-        return () if self._run is None else tuple(block.status() for block in self._run.lease.blocks)
+        self._services.require_same_process()
+        return () if self._run is None else tuple(block.status() for block in self._run.lease.work)
 
     async def survey_work(
         self,
@@ -563,7 +559,7 @@ class Cluster(Lifetime):
             StateError: :meth:`start` has not returned, or the member is closed.
         """
         timeout = require_seconds("timeout", timeout)
-        run = self._require_member()
+        run = self._services.require_run()
         if not (members := self.view.offers):
             return {}
         from rapid.runtime.services.survey import survey
@@ -577,7 +573,8 @@ class Cluster(Lifetime):
         """Ask each member in :class:`rapid.locks` what it holds and awaits; as :meth:`survey_work`."""
         from rapid.runtime.services.survey import survey_locks
 
-        return await survey_locks(self._require_member(), self.view, require_seconds("timeout", timeout))
+        run = self._services.require_run()
+        return await survey_locks(run.calls, run.count, self.view, require_seconds("timeout", timeout))
 
     async def schedules(self, timeout: Duration = 2.0) -> tuple[ScheduleStatus, ...]:  # noqa: ASYNC109 - as above
         """Return the status of each schedule that has a record in the cluster, by name.
@@ -590,7 +587,7 @@ class Cluster(Lifetime):
         """
         from rapid.ticks.admin import list_schedules
 
-        return await list_schedules(self, to_seconds("timeout", timeout))
+        return await list_schedules(self._services, to_seconds("timeout", timeout))
 
     async def reset_schedule(self, name: str) -> None:
         """Make a schedule forget its past ticks, its rule and its job, and continue with its next tick.
@@ -603,7 +600,7 @@ class Cluster(Lifetime):
         """
         from rapid.ticks.admin import reset_schedule
 
-        await reset_schedule(self, name)
+        await reset_schedule(self._services, name)
 
     async def delete_schedule(self, name: str) -> None:
         """Delete the record of a schedule, which frees its name. A member that runs it creates a new one.
@@ -614,18 +611,7 @@ class Cluster(Lifetime):
         """
         from rapid.ticks.admin import delete_schedule
 
-        await delete_schedule(self, name)
-
-    @property
-    def _configuration(self) -> Configuration | None:
-        node = self._require_bound()._node
-        return None if node is None else node.configuration
-
-    def _call_node(self, action: Callable[[Node, float], None]) -> None:
-        self._require_bound().call_node(action)
-
-    def _count(self, what: str) -> None:
-        self._require_bound().count(what)
+        await delete_schedule(self._services, name)
 
 
 async def _ring_changes(changes: Changes, follower: RingFollower[Key]) -> AsyncIterator[RingChange[Key]]:

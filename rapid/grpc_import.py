@@ -21,7 +21,7 @@ from time import monotonic, sleep
 from rapid.errors import StateError
 from rapid.log import log
 
-__all__ = ["grpc", "let_children_end", "require_usable", "warn_at_fork"]
+__all__ = ["grpc"]
 
 VARIABLE = "GRPC_ENABLE_FORK_SUPPORT"
 

@@ -1,9 +1,10 @@
-"""What may import what. The core does no I/O and has no clock; dependencies point one way."""
+"""What may import what. The core does no I/O, features stand on one interface, and there is no circle."""
 
 from __future__ import annotations
 
 import ast
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import cached_property
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
@@ -45,6 +46,25 @@ ALLOWED = {
     "runtime": PLAIN | BELOW | HELPERS | {"views", "proto", "transport"},
 }
 """Which layers a layer may import, besides itself. The others may import anything, but not in a circle."""
+
+FEATURES = (
+    *("rapid.work", "rapid.scheduling", "rapid.locking", "rapid.messaging", "rapid.declarative"),
+    *("rapid.torchrun", "rapid.integrations", "rapid.agent.command"),
+    *("rapid.blocking.work", "rapid.blocking.locking", "rapid.blocking.messaging"),
+)
+"""What is built on the member. The member imports none of it."""
+ON_THE_INTERFACE = (*FEATURES, "rapid.ticks", "examples.barrier")
+"""``ticks`` lies below ``Cluster``, whose methods list and reset the records of schedules."""
+INTERFACE = "rapid.runtime.services"
+INTERNALS = tuple(f"rapid.{layer}" for layer in (*BELOW, "runtime", "transport", "proto"))
+VALUES = ("rapid.overlay.member", "rapid.overlay.cut", "rapid.overlay.agreed_values")
+"""The modules of the core that define what a view consists of."""
+MEMBER = ("rapid.cluster", "rapid.runtime", "rapid.ticks")
+PRIVATE = (
+    *("rapid.cluster", "rapid.blocking.member", "rapid.views.view"),
+    *("rapid.runtime.lifetime", "rapid.runtime.member_services", f"{INTERFACE}.lease_client"),
+)
+"""The modules whose classes a feature holds, and of which it must not use private attributes."""
 
 LOADS_NONE_OF = ("asyncio", "grpc", "google.protobuf", "structlog")
 IMPORTS_NONE_OF = (
@@ -104,6 +124,40 @@ class Sources:
                 if not all(name in self.trees for name in inner):
                     yield source, node.lineno
                 yield from ((name, node.lineno) for name in inner)
+
+    def uses(self, module: str) -> Iterator[tuple[str, int]]:
+        """As :meth:`imports`, and each dotted path from the root, such as ``rapid.runtime.feed.Feed``."""
+        yield from self.imports(module)
+        nodes = [node for node in ast.walk(self.trees[module]) if isinstance(node, ast.Attribute)]
+        inner = {node.value for node in nodes}
+        for node in nodes:
+            first = node.value
+            while isinstance(first, ast.Attribute):
+                first = first.value
+            if node not in inner and isinstance(first, ast.Name) and first.id == "rapid":
+                yield ast.unparse(node), node.lineno
+
+    def needs(self, module: str) -> Iterator[tuple[str, int]]:
+        """Each module of ours that a module uses. A name of the root stands for its defining module."""
+        for name, line in self.uses(module):
+            own = self.ours(name)
+            if own == self.root:
+                own = self._homes.get(".".join(name.split(".")[:2]))
+            if own is not None:
+                yield own, line
+
+    @cached_property
+    def _homes(self) -> dict[str, str | None]:
+        return {
+            f"{self.root}.{name.rpartition('.')[2]}": self.ours(name) for name, _ in self.imports(self.root)
+        }
+
+    def exports(self, module: str) -> list[str]:
+        """The names in a module's ``__all__``."""
+        for node in self.trees[module].body:
+            if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "__all__":
+                return ast.literal_eval(node.value)
+        return []
 
     def _absolute(self, module: str, node: ast.ImportFrom) -> str:
         if node.level == 0:
@@ -177,23 +231,96 @@ def upward_imports(sources: Sources) -> list[str]:
     return sorted(set(found))
 
 
-def find_circle(sources: Sources, part_of: Callable[[str], str] = str) -> list[str]:
-    """Return modules, or larger parts, that import each other: also in functions, but not only for types."""
+def find_circle(sources: Sources, *, of_layers: bool = False) -> list[str]:
+    """Return modules or layers that import each other, also in functions and by names of the root.
+
+    Imports that are only for types count between layers. Within one, its parts may name each other's types.
+    """
+    part_of = sources.layer if of_layers else str
     needs: dict[str, set[str]] = {}
     for module, tree in sources.trees.items():
         for_types = {
             line
             for node in ast.walk(tree)
-            if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"
+            if not of_layers and isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"
             for line in range(node.lineno, node.body[-1].end_lineno + 1)
         }
-        imported = {sources.ours(name) for name, line in sources.imports(module) if line not in for_types}
-        needs.setdefault(part_of(module), set()).update(map(part_of, filter(None, imported)))
+        imported = {part_of(own) for own, line in sources.needs(module) if line not in for_types}
+        needs.setdefault(part_of(module), set()).update(imported)
     try:
         TopologicalSorter({part: others - {part} for part, others in needs.items()}).prepare()
     except CycleError as circle:
         return circle.args[1]
     return []
+
+
+def imports_past_the_interface(sources: Sources, users: Sources | None = None) -> list[str]:
+    """Where a feature names an internal that the interface does not export. ``users`` is another package."""
+    found, users = set(), users or sources
+    for module in (module for module in users.trees if is_any_of(module, ON_THE_INTERFACE)):
+        names = list(users.uses(module))
+        for name, line in names:
+            if not is_any_of(name, INTERNALS) or is_any_of(name, VALUES):
+                continue
+            if any(other.startswith(f"{name}.") for other, at in names if at == line):
+                continue  # the first half of `from a import b`
+            own = sources.ours(name)
+            attribute = name.removeprefix(f"{own}.").partition(".")[0]
+            if not (is_any_of(own, (INTERFACE,)) and attribute in sources.exports(own)):
+                found.add(f"{module}:{line} uses {name}")
+    return sorted(found)
+
+
+def private_accesses(sources: Sources, users: Sources | None = None) -> list[str]:
+    """Where a feature uses a private attribute of the member or a view, or goes round ``services_of``."""
+    names = {
+        node.name if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) else node.attr
+        for module in PRIVATE
+        if module in sources.trees
+        for node in ast.walk(sources.trees[module])
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Attribute)
+    }
+    private = {name for name in names if name[0] == "_" and not name.endswith("__")} | {"lease_client"}
+    found, users = [], users or sources
+    for module in (module for module in users.trees if is_any_of(module, ON_THE_INTERFACE)):
+        for node in ast.walk(users.trees[module]):
+            match node:
+                case ast.Attribute(value=ast.Name(id="self" | "cls")):
+                    pass
+                case (
+                    ast.Attribute(attr=name)
+                    | ast.Call(
+                        func=ast.Name(id="getattr" | "hasattr" | "setattr"),
+                        args=[_, ast.Constant(value=name), *_],
+                    )
+                ) if name in private:
+                    found.append(f"{module}:{node.lineno} uses .{name}")
+    return found
+
+
+def global_registries(sources: Sources) -> list[str]:
+    """Where a feature keeps a weak dictionary in a module or a class, in place of ``Services.shared``."""
+    found = []
+    for module in (module for module in sources.trees if is_any_of(module, ON_THE_INTERFACE)):
+        body = sources.trees[module].body
+        for node in (*body, *(one for each in body if isinstance(each, ast.ClassDef) for one in each.body)):
+            text = ast.unparse(node) if isinstance(node, ast.Assign | ast.AnnAssign) else ""
+            if "WeakKeyDictionary" in text and "Loop" not in text:  # an event loop belongs to no member
+                found.append(f"{module}:{node.lineno}")
+    return found
+
+
+def features_in_the_member(sources: Sources) -> list[str]:
+    """Where the member imports something that is built on it."""
+    return sorted(
+        {
+            f"{module}:{line} imports {own}"
+            for module in sources.trees
+            if is_any_of(module, MEMBER)
+            for own, line in sources.needs(module)
+            if is_any_of(own, FEATURES)
+        }
+    )
 
 
 def loaded_by(modules: list[str], path: Path) -> list[str]:
@@ -241,17 +368,120 @@ def test_dependencies_point_one_way(sources: Sources) -> None:
 
 def test_no_modules_and_no_layers_import_each_other(sources: Sources) -> None:
     assert find_circle(sources) == []
-    assert find_circle(sources, sources.layer) == []
+    assert find_circle(sources, of_layers=True) == []
 
 
 def test_the_check_finds_a_circle(tmp_path: Path) -> None:
     late = "def f():\n    import rapid.work.b"
     sources = planted(tmp_path, work__a="import rapid.agent.a", agent__a=late, work__b="")
     assert find_circle(sources) == []
-    assert set(find_circle(sources, sources.layer)) == {"work", "agent"}
+    assert set(find_circle(sources, of_layers=True)) == {"work", "agent"}
     sources = planted(tmp_path, work__b="from rapid.work import a")
     assert set(find_circle(sources)) == {"rapid.work.a", "rapid.work.b", "rapid.agent.a"}
     assert find_circle(planted(tmp_path, work__b="if TYPE_CHECKING:\n    from rapid.work import a")) == []
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "if TYPE_CHECKING:\n    from rapid.cluster import Cluster",
+        "def f():\n    from rapid import Cluster",
+        "import rapid\ndef f(cluster: rapid.Cluster): ...",
+    ],
+)
+def test_the_check_finds_a_circle_of_layers_through_types_and_the_root(text: str, tmp_path: Path) -> None:
+    planted(tmp_path, cluster="def f():\n    import rapid.ticks.admin", ticks__admin="", ticks__bad=text)
+    (tmp_path / "rapid" / "__init__.py").write_text(
+        "if TYPE_CHECKING:\n    from rapid.cluster import Cluster"
+    )
+    assert set(find_circle(Sources(tmp_path / "rapid"), of_layers=True)) == {"cluster", "ticks"}
+
+
+@pytest.fixture(scope="module")
+def examples() -> Sources:
+    return Sources(PACKAGE.parent / "examples")
+
+
+def test_the_checks_of_the_interface_name_what_exists(sources: Sources, examples: Sources) -> None:
+    assert {*ON_THE_INTERFACE, *INTERNALS, *VALUES, *MEMBER, *PRIVATE} <= {*sources.trees, *examples.trees}
+
+
+def test_features_import_only_the_interface(sources: Sources, examples: Sources) -> None:
+    assert imports_past_the_interface(sources) + imports_past_the_interface(sources, examples) == []
+
+
+def test_features_use_no_private_attribute_of_the_member(sources: Sources, examples: Sources) -> None:
+    assert private_accesses(sources) + private_accesses(sources, examples) == []
+
+
+def test_features_keep_no_global_registry_of_members(sources: Sources) -> None:
+    assert global_registries(sources) == []
+
+
+def test_the_member_imports_no_feature(sources: Sources) -> None:
+    assert features_in_the_member(sources) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("from rapid.runtime.services.clock import clock", None),
+        ("import rapid\nrapid.runtime.services.clock.clock()", None),
+        ("from rapid.overlay.member import Member", None),
+        ("from rapid.runtime.services.clock import origin", "runtime.services.clock.origin"),
+        ("from rapid.runtime.services import clock", "runtime.services.clock"),
+        ("from rapid.runtime import feed", "runtime.feed"),
+        ("from ..runtime.feed import Feed", "runtime.feed.Feed"),
+        ("import rapid\nrapid.runtime.feed.Feed()", "runtime.feed.Feed"),
+        ("from rapid.runtime.clock import clock", "runtime.clock.clock"),  # a former path
+        ("def f():\n    import rapid.transport.calls", "transport.calls"),
+        ("if TYPE_CHECKING:\n    from rapid.protocol.node import Node", "protocol.node.Node"),
+    ],
+)
+def test_the_check_finds_an_import_past_the_interface(text: str, name: str | None, tmp_path: Path) -> None:
+    clock = "__all__ = ['clock']"
+    sources = planted(tmp_path, locking__new=text, runtime__feed="", runtime__services__clock=clock)
+    found = [line.partition(" uses rapid.")[2] for line in imports_past_the_interface(sources)]
+    assert found == ([name] if name else [])
+
+
+@pytest.mark.parametrize(
+    ("text", "count"),
+    [
+        ("self._feed = self._count(other._own)", 0),
+        ("cluster._feed.problems[1] = 2", 1),
+        ("self._cluster._count('x')", 1),
+        ("getattr(cluster, '_feed', None)", 1),
+        ("view._offers", 1),
+        ("cluster.lease_client.member.calls", 1),
+    ],
+)
+def test_the_check_finds_a_private_access(text: str, count: int, tmp_path: Path) -> None:
+    cluster = "class Cluster:\n    def _count(self):\n        self._feed = 1"
+    sources = planted(tmp_path, messaging__new=text, cluster=cluster, views__view="self._offers: dict")
+    assert len(private_accesses(sources)) == count
+
+
+def test_the_checks_find_an_example_that_goes_past_the_interface(sources: Sources, tmp_path: Path) -> None:
+    (folder := tmp_path / "examples").mkdir()
+    (folder / "barrier.py").write_text("from rapid.runtime.feed import Feed\ncluster._run")
+    assert imports_past_the_interface(sources, Sources(folder)) == [
+        "examples.barrier:1 uses rapid.runtime.feed.Feed"
+    ]
+    assert private_accesses(sources, Sources(folder)) == ["examples.barrier:2 uses ._run"]
+
+
+@pytest.mark.parametrize(
+    "text", ["_of = WeakKeyDictionary()", "class A:\n    of: dict = weakref.WeakKeyDictionary()"]
+)
+def test_the_check_finds_a_global_registry(text: str, tmp_path: Path) -> None:
+    assert len(global_registries(planted(tmp_path, scheduling__new=text))) == 1
+
+
+@pytest.mark.parametrize("module", ["cluster", "ticks__admin", "runtime__feed"])
+def test_the_check_finds_a_feature_in_the_member(module: str, tmp_path: Path) -> None:
+    late = "def f():\n    from rapid.scheduling.block import schedule"
+    assert len(features_in_the_member(planted(tmp_path, scheduling__block="", **{module: late}))) == 1
 
 
 def test_benchmarks_and_agents_import_nothing_of_the_command_line(sources: Sources) -> None:

@@ -25,7 +25,7 @@ async def measure(network: VirtualNetwork, count: int) -> dict[str, float]:
     before = sum(member.stats["calls_sent"] for member in members)
     await asyncio.sleep(WINDOW)
     polls = sum(member.stats["calls_sent"] for member in members) - before
-    connections = sum(member.lease_client.member.calls.outbound_streams for member in members)
+    connections = sum(member._services.require_run().calls.outbound_streams for member in members)
     return {"polls_per_second": polls / WINDOW / count, "connections": connections / count}
 
 

@@ -165,8 +165,6 @@ def _signature(found: Definition, constructor_of: str = "") -> str:
 def _parameters(found: Definition, arguments: ast.arguments) -> Iterator[str]:
     def describe(argument: ast.arg, default: ast.expr | None = None) -> str:
         annotation = f": {found.code(argument.annotation)}" if argument.annotation else ""
-        if (argument.arg, annotation) == ("cluster", ": Host"):
-            annotation = ": Cluster"  # blocks name a private protocol, which only Cluster implements
         return argument.arg + annotation + (f" = {found.code(default)}" if default else "")
 
     positional = [*arguments.posonlyargs, *arguments.args]

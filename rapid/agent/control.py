@@ -63,7 +63,7 @@ class MemberControl:
 
     async def leave(self) -> None:
         """See :meth:`rapid.Cluster.leave`. A client that disconnects does not interrupt the hand-off."""
-        self._cluster._require_member()
+        self._cluster._services.require_run()
         await asyncio.shield(self._cluster.leave())
 
     async def update(self, metadata: Mapping[str, str | None], votes: bool | None) -> View:
@@ -127,7 +127,7 @@ class MemberControl:
         ``failures`` are its removals as some voters know them: the reports do not reach other members.
         """
         try:
-            run = self._cluster._require_member()
+            run = self._cluster._services.require_run()
         except StateError:
             return {"observers": [], "refusals": [], "failures": []}
         loop = asyncio.get_running_loop()
@@ -150,7 +150,7 @@ class MemberControl:
         from rapid.agent.inquiry import ask_member
         from rapid.transport.status_client import NoStatus
 
-        configuration = self._cluster._configuration
+        configuration = run.configuration
         observers = sorted(set(configuration.subjects(address))) if configuration is not None else []
         voters = (
             [voter for voter in configuration.voters if voter != address][:VOTERS_ASKED]

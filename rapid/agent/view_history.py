@@ -218,8 +218,11 @@ def _describe_details(change: ViewChange, before: View) -> Report:
     That lists the updated members that have only entered or left a block. Empty lists are left out.
     """
     view, written = change.view, set[str]()
-    if view._values is not before._values:
-        for one, other in ((view._values, before._values), (before._values, view._values)):
+    if view.agreed_values is not before.agreed_values:
+        for one, other in (
+            (view.agreed_values, before.agreed_values),
+            (before.agreed_values, view.agreed_values),
+        ):
             written.update(value.name for value in one if other.get(value.name) != value)
     offered = [str(member.endpoint) for member in change.updated if before.member(member.endpoint) == member]
     return {key: names for key, names in (("written", sorted(written)), ("offered", offered)) if names}

@@ -33,7 +33,7 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
         return self
 
     def __exit__(self, *exception: object) -> None:
-        if self._service.cluster._is_mine:  # a forked child has nothing to end
+        if self._service.services.is_mine:  # a forked child has nothing to end
             self._service.retire().result()
 
     def hold(

@@ -98,7 +98,7 @@ class Cluster:
         """Leave and close; with ``state``, only close. Nothing happens in a forked child."""
         if isinstance(error, GeneratorExit):  # unlike a coroutine, a thread can wait for the end
             kind = error = trace = None
-        if self._cluster._is_mine:
+        if self._cluster._services.is_mine:
             self._run(lambda: self._cluster.__aexit__(kind, error, trace))
 
     def __repr__(self) -> str:
@@ -288,7 +288,7 @@ class Cluster:
 
     def _run(self, call: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
         """Await the call on an event loop that lives as long as it does; Ctrl-C cancels it."""
-        self._cluster._require_same_process()
+        self._cluster._services.require_same_process()
         require_no_loop()
         return asyncio.run(call())
 
@@ -304,7 +304,7 @@ class Changes(Reader):
     """
 
     def __init__(self, of: cluster.Cluster, timeout: float | None = None) -> None:
-        of._require_same_process()
+        of._services.require_same_process()
         self._cluster = of
         self._timeout = timeout
         super().__init__(of._feed)
@@ -314,7 +314,7 @@ class Changes(Reader):
 
     def __next__(self) -> Change:
         # the feed's lock may have been held by another thread when the process was forked
-        self._cluster._require_same_process()
+        self._cluster._services.require_same_process()
         require_no_loop()
         until = None if self._timeout is None else time.monotonic() + self._timeout
         while True:
@@ -338,7 +338,7 @@ class Changes(Reader):
 
     def close(self) -> None:
         """End the iteration. Any thread may call this. Idempotent."""
-        self._cluster._require_same_process()
+        self._cluster._services.require_same_process()
         super().close()
 
 

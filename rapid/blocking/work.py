@@ -13,6 +13,7 @@ from rapid.blocking.member import Cluster, unwrap
 from rapid.concurrency.no_loop import require_no_loop
 from rapid.durations import Duration
 from rapid.overlay.member import Member
+from rapid.runtime.services import services_of
 from rapid.views.hashing import Key, RingKey, Where
 from rapid.views.ring_changes import MakeRing
 from rapid.views.token import FencingToken
@@ -31,11 +32,11 @@ class ThreadBlock:
     def __init__(self, of: cluster.Cluster, terms: AbstractAsyncContextManager[object]) -> None:
         from rapid.work.loop_block import LoopBlock
 
-        self._cluster = of
+        self._services = services_of(of)
         self._block = LoopBlock(terms)
 
     def __enter__(self) -> Self:
-        self._cluster._require_same_process()
+        self._services.require_same_process()
         require_no_loop()
         self._block.enter()
         return self
@@ -44,12 +45,12 @@ class ThreadBlock:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Have all calls end, and wait until they have. Nothing happens in a forked child."""
-        failure = self._block.exit() if self._cluster._is_mine else None
+        failure = self._block.exit() if self._services.is_mine else None
         if failure is not None and error is None:
             raise failure
 
     def _call(self, call: Callable[[], Coroutine[Any, Any, bytes]]) -> bytes:
-        self._cluster._require_same_process()
+        self._services.require_same_process()
         require_no_loop()
         return self._block.call(call)
 

@@ -16,7 +16,7 @@ from rapid.declarative.policy import PolicySource
 from rapid.declarative.stored import create_tables, require_format
 from rapid.declarative.tables import Snapshot
 from rapid.durations import Duration, require_seconds
-from rapid.protocol.lease.offers import is_idle
+from rapid.runtime.services.lease_rules import is_idle
 from rapid.views.token import FencingToken
 from rapid.views.view import View
 from rapid.work.thread_calls import keep_block_open

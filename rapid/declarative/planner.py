@@ -21,7 +21,8 @@ from rapid.declarative.placed import WARN_AFTER
 from rapid.declarative.published import Progress, Published, decode_error, encode_error, encode_plan
 from rapid.errors import RapidError, StateError, WaitTimeout
 from rapid.log import log
-from rapid.runtime.services.agreed_values import compare_and_set, read_value, values_refusal
+from rapid.runtime.services import services_of
+from rapid.runtime.services.agreed_values import values_refusal
 from rapid.views.view import View
 from rapid.work.job import retry_pause
 
@@ -38,6 +39,7 @@ class Planner:
 
     def __init__(self, cluster: Cluster, name: str, rules: Rules | None) -> None:
         self._cluster = cluster
+        self._services = services_of(cluster)
         self._name = name
         self._rules = rules
         self.published = Published(name)
@@ -70,7 +72,7 @@ class Planner:
 
     @property
     def _is_closed(self) -> bool:
-        return self._cluster.lease_client.closed
+        return self._services.closed
 
     async def _wait_for_change(self, view: View, until: float) -> View | None:
         """Return the next view, or the same one at ``until``; None once the member is closed."""
@@ -109,7 +111,7 @@ class Planner:
                 self._rules.solve, view.offering("shards", self._name).members, previous
             )
             if plan is None or owners != previous:
-                plan = await compare_and_set(self._cluster, published.plan_name, plan, encode_plan(owners))
+                plan = await self._services.compare_and_set(published.plan_name, plan, encode_plan(owners))
                 if plan is None:
                     return True  # another leader was faster, and the next view shows its plan
                 moves = sum(previous.get(shard) != owner for shard, owner in owners.items())
@@ -136,9 +138,9 @@ class Planner:
     async def _update_progress(self, change: Callable[[Progress], Progress]) -> Progress:
         name = self.published.progress_name
         while True:
-            value = read_value(self._cluster.view, name)
+            value = self._cluster.view.agreed_values.get(name)
             changed = change(current := Progress.decode(value))
-            if changed == current or await compare_and_set(self._cluster, name, value, changed.encode()):
+            if changed == current or await self._services.compare_and_set(name, value, changed.encode()):
                 return changed
 
     async def request(self) -> View:

@@ -14,7 +14,6 @@ from typing import Any
 from rapid.declarative.errors import DataError, Infeasible, SolveTimeout
 from rapid.errors import RapidError, StateError
 from rapid.overlay.agreed_values import VALUE_LIMIT, Value
-from rapid.runtime.services.agreed_values import read_value
 from rapid.views.view import View
 
 FORMAT = 1
@@ -114,7 +113,7 @@ class Published:
 
     def plan(self, view: View) -> Value | None:
         """Return the plan's value in a view."""
-        return read_value(view, self.plan_name)
+        return view.agreed_values.get(self.plan_name)
 
     def owners(self, view: View) -> Owners:
         """Return the endpoint of each shard. It depends on the view alone, so all members agree."""
@@ -125,4 +124,4 @@ class Published:
 
     def progress(self, view: View) -> Progress:
         """Return the progress of planning in a view."""
-        return Progress.decode(read_value(view, self.progress_name))
+        return Progress.decode(view.agreed_values.get(self.progress_name))

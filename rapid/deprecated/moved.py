@@ -43,7 +43,7 @@ MODULES = {
             ("command.", "agent.command", "guard guarded runner shard_list supervisor_signals"),
             ("integrations.asgi_", "integrations.asgi", "keys messages owner streams tunnels"),
             ("runtime.", "concurrency", "futures no_loop"),
-            ("runtime.", "runtime.services", "agreed_values announcer clock environment kept_items"),
+            ("runtime.", "runtime.services", "agreed_values clock environment kept_items"),
             ("runtime.", "runtime.services", "lease lease_client survey"),
             ("studies.", "simulation.studies", "conflicts costs growth load sample spectrum"),
             ("transport.call_", "transport.calls", "client frames server service"),

@@ -6,9 +6,11 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, NamedTuple
 
+from rapid.blocking.member import unwrap
 from rapid.cluster import Cluster
 from rapid.integrations import AnyCluster
 from rapid.integrations.tally import ChangeCounts
+from rapid.runtime.services import services_of
 from rapid.views.status import MemberState, MemberStatus
 
 Sample = tuple[int, tuple[str, ...]]
@@ -77,9 +79,9 @@ def _of_work(field: str, unit: str, description: str) -> Metric:
 
 
 def _read_identity(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:
-    options = (cluster if isinstance(cluster, Cluster) else cluster._cluster)._options
+    setup = services_of(cluster if isinstance(cluster, Cluster) else unwrap(cluster)).setup
     if (view := cluster.status.view) is not None:
-        yield 1, (view.cluster_id, options.cluster_name)
+        yield 1, (view.cluster_id, setup.cluster_name)
 
 
 def _read_state(cluster: AnyCluster, _: ChangeCounts) -> Iterator[Sample]:

@@ -70,6 +70,9 @@ class Instrumentation:
         self._instruments.members.pop(self, None)
         self._unsubscribe()
 
+    def _read(self, metric: Metric) -> Iterable[Sample]:
+        return metric.read(self._cluster, self._tally)
+
     def _record_change(self, change: Change) -> None:
         self._tally.count(change)
         match change:
@@ -161,7 +164,7 @@ class _Instruments:
 
     def _observe(self, metric: Metric, _: CallbackOptions) -> Iterator[Observation]:
         for member, identity in self.members.copy().items():
-            for value, texts in metric.read(member._cluster, member._tally):
+            for value, texts in member._read(metric):
                 attributes = dict(zip(metric.attributes, texts, strict=False))
                 yield Observation(value, {**attributes, **identity} or None)
 

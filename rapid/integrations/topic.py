@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 
 import rapid
 from rapid import blocking, discovery
+from rapid.blocking.member import unwrap
 from rapid.errors import SettingsError
 from rapid.integrations import AnyCluster
 from rapid.integrations.topic_member import Outcome, TopicMember
@@ -24,9 +25,9 @@ from rapid.integrations.topic_relay import Relay
 from rapid.log import flushed, log
 from rapid.log_thread import FLUSH_TIMEOUT
 from rapid.messaging.block import Handler
-from rapid.runtime.loop_thread import is_forked
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.environment import environment
+from rapid.runtime.services.process import is_forked
 
 GivenCluster = AnyCluster | Callable[[], AnyCluster]
 Result = TypeVar("Result")
@@ -94,8 +95,7 @@ class Topic:
 
     def count(self, what: str) -> None:
         """Increment a counter of the member. Thread-safe."""
-        if (peers := self._here()[0].peers) is not None:
-            peers._cluster._count(what)
+        self._here()[0].count(what)
 
     def _here(self) -> tuple[TopicMember, Relay | None]:
         if (found := self._by_process.get(pid := os.getpid())) is not None:
@@ -114,7 +114,7 @@ class Topic:
 
     def _find(self) -> rapid.Cluster:
         found = self._finder()
-        cluster = found._cluster if isinstance(found, blocking.Cluster) else found
+        cluster = unwrap(found) if isinstance(found, blocking.Cluster) else found
         if not isinstance(cluster, rapid.Cluster):
             raise SettingsError("cluster", f"it returned {found!r}; expected a rapid.Cluster")
         return cluster

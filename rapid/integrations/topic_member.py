@@ -6,17 +6,15 @@ import asyncio
 import inspect
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
-from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import rapid
 from rapid.errors import BindError, StateError, WaitTimeout
 from rapid.messaging.block import Handler
 from rapid.messaging.peer import CONFIRMED, UNCONFIRMED
 from rapid.overlay.member import SENDER_KEY
-from rapid.runtime.advertise import AUTO
-from rapid.runtime.directory import Registration
-from rapid.runtime.seeds import Directory, as_seeds
+from rapid.runtime.services import Services, services_of
+from rapid.runtime.services.setup import DirectoryReader, Setup
 
 CONFIRM_TIMEOUT = 2.0
 """Seconds that sending waits for a listener."""
@@ -34,34 +32,6 @@ class Outcome(NamedTuple):
     """The addresses of the listeners that have not confirmed it."""
     where: str = ""
     """Where this process has looked for listeners, if it has found none."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class _SenderDirectory(Directory):
-    """Gives seeds only for the join: news of a sender's old cluster would stop the work of the next one."""
-
-    has_joined: Callable[[], bool]
-
-    def open(self, cluster_name: str | None) -> Registration:
-        registration = super().open(cluster_name)
-        registration.is_settled = self.has_joined
-        return registration
-
-
-def sender_options(like: rapid.Cluster) -> dict[str, Any]:
-    """Return the arguments of a member that reaches the cluster of this one, and takes no part in it.
-
-    It gets no state, metadata or health check: a role would give it keys, and its checks could evict workers.
-    """
-    options = like._options
-    return {
-        "listen": like._listen,
-        "advertise": "auto" if like._advertise == AUTO else like._advertise,
-        "seeds": options.seeds,
-        "votes": False,
-        **{name: getattr(options, name) for name in ("settings", "tls", "cluster_name")},
-        "cluster_id": options.cluster_id and str(options.cluster_id),
-    }
 
 
 class TopicMember:
@@ -97,8 +67,9 @@ class TopicMember:
         self._is_given = is_given
         self._metadata = metadata or {}
         self._wants_to_listen = self._is_leaving = False
+        self._services: Services | None = None
         self._sender: rapid.Cluster | None = None
-        self._directory: Registration | None = None
+        self._directory: DirectoryReader | None = None
         self._kept: rapid.Cluster | None = None
         self._started = AsyncExitStack()
         self._where = ""
@@ -130,6 +101,11 @@ class TopicMember:
         self._sending[task] = None
         task.add_done_callback(self._sending.pop)
         return await asyncio.shield(task)
+
+    def count(self, what: str) -> None:
+        """Increment a counter of the member, while the block is entered. Thread-safe."""
+        if (services := self._services) is not None and self.peers is not None:
+            services.count(what)
 
     async def close(self) -> None:
         """Send what was published, and end the block. Idempotent."""
@@ -192,12 +168,14 @@ class TopicMember:
         async with AsyncExitStack() as stack:
             stack.callback(self._reset)
             cluster = self._kept or self._find()
-            if not (listens or cluster._started or self._is_given) and await self._has_others(cluster):
-                if (sender := await self._create_sender(cluster)) is None:
+            found = services_of(cluster)
+            if not (listens or found.has_started or self._is_given) and await self._has_others(found.setup):
+                if (sender := await self._create_sender(found.setup)) is None:
                     return
                 cluster = self._sender = sender
             self._where = self._where or "the cluster of this process"
-            if not cluster._started:
+            self._services = services_of(cluster)
+            if not self._services.has_started:
                 # any but a sender is kept when this process begins to listen: it can start only once
                 await (self._started if self._sender is None else stack).enter_async_context(cluster)
                 self._kept = cluster if self._sender is None else None
@@ -229,38 +207,32 @@ class TopicMember:
     def _reset(self) -> None:
         if self._directory is not None:
             self._directory.close()
-        self._sender = self._directory = self._announced = None
+        self._services = self._sender = self._directory = self._announced = None
         self._is_leaving = False
 
-    async def _has_others(self, cluster: rapid.Cluster) -> bool:
+    async def _has_others(self, setup: Setup) -> bool:
         """Return whether there can be a cluster without this member: a server may be its seed."""
-        if (seeds := cluster._options.seeds) is None:
+        if not setup.has_seeds:
             return False
-        if self._handle is None or isinstance(seeds, Directory) or not cluster._listen.port:
+        if self._handle is None or setup.directory is not None or not setup.listen.port:
             return True
         with suppress(Exception):  # the member reports a provider that fails
-            return (cluster._advertise or cluster._listen) not in as_seeds(await seeds())
+            return (setup.advertise or setup.listen) not in await setup.list_seeds()
         return True
 
-    async def _create_sender(self, like: rapid.Cluster) -> rapid.Cluster | None:
+    async def _create_sender(self, like: Setup) -> rapid.Cluster | None:
         """Return a member that only sends; None when no worker runs, and then it creates no directory."""
-        options = sender_options(like)
         self._where = "the cluster of the seeds"
-        if isinstance(seeds := options["seeds"], Directory):
-            self._where = str(seeds.path)
-            self._directory = Registration(seeds.path, options["cluster_name"])
+        if like.directory is not None:
+            self._where = str(like.directory)
+            self._directory = like.read_directory()
             try:
                 if not await self._directory():
                     return None
             except OSError as error:
-                raise BindError(f"cannot read the directory {seeds.path}: {error}") from error
-            options["seeds"] = _SenderDirectory(
-                seeds.path,
-                seeds.is_relative,
-                only_sends=True,
-                has_joined=lambda: sender.status.view is not None,
-            )
-        sender = rapid.Cluster(**options, metadata={**self._metadata, SENDER_KEY: CONFIRMED})
+                raise BindError(f"cannot read the directory {like.directory}: {error}") from error
+        options = like.sender_options(has_joined=lambda: sender.status.view is not None)
+        sender: rapid.Cluster = rapid.Cluster(**options, metadata={**self._metadata, SENDER_KEY: CONFIRMED})
         return sender
 
     async def _confirm(self, peers: rapid.messages, number: int) -> Outcome:

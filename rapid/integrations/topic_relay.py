@@ -20,8 +20,8 @@ from typing import Any
 
 import rapid
 from rapid.errors import RapidError, StateError
-from rapid.integrations.topic_member import Outcome, TopicMember, sender_options
-from rapid.runtime.seeds import Directory, as_seeds
+from rapid.integrations.topic_member import Outcome, TopicMember
+from rapid.runtime.services import services_of
 
 _LENGTH = struct.Struct("<Q")
 _EXIT_TIMEOUT = 5.0
@@ -93,13 +93,14 @@ class Relay:
 
 async def _describe(like: rapid.Cluster) -> dict[str, Any]:
     """Return arguments for the helper's member that can be pickled. The parent may still use its port."""
-    options = sender_options(like)
+    services = services_of(like)
+    options = (setup := services.setup).sender_options()
     for name in ("listen", "advertise"):
         if isinstance(address := options[name], rapid.Endpoint):
             options[name] = rapid.Endpoint(address.host, 0)
-    if not isinstance(seeds := options["seeds"], Directory):
-        running = [like._run.endpoint] if like._run is not None and like._run.is_bound else []
-        options["seeds"] = [*(as_seeds(await seeds()) if seeds else ()), *running] or [like._listen]
+    if setup.directory is None:
+        running = [services.endpoint] if services.is_bound else []
+        options["seeds"] = [*await setup.list_seeds(), *running] or [setup.listen]
     return options
 
 

@@ -54,7 +54,7 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> None:
-        if self._service.cluster._is_mine:  # a forked child has nothing to end
+        if self._service.services.is_mine:  # a forked child has nothing to end
             ended = self._service.retire()
             if kind is not GeneratorExit:
                 await asyncio.wrap_future(ended)

@@ -64,7 +64,7 @@ class Body:
     def _report_orphan(self, task: Task) -> None:
         """Warn that the body runs in another task, as after ``wait_for(stack.enter_async_context(...))``."""
         if self._running is not None and self._held.valid:
-            self._service.cluster.lease_client.member.count("locks_unguarded")
+            self._service.services.count("locks_unguarded")
             log.report(
                 WARNING,
                 "a lock outlives the task that took it, so no loss will cancel its body",
@@ -76,7 +76,7 @@ class Body:
 
     @property
     def duration(self) -> float:
-        return self._service.cluster.settings.lease
+        return self._service.services.settings.lease
 
     @property
     def margin(self) -> float:

@@ -24,8 +24,9 @@ from rapid.work.wakeup import Wakeup
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
-    from rapid.protocol.outputs import LeaseRenewed
+    from rapid.runtime.services import Services
     from rapid.runtime.services.lease_client import LeaseClient
+    from rapid.runtime.services.lease_rules import LeaseRenewed
     from rapid.views.view import View
 
 CLAIMS_LIMIT = 10_000
@@ -114,11 +115,11 @@ class Claim:
 class Claims:
     """Takes claims on any thread, and answers the grantor on the library's."""
 
-    def __init__(self, client: LeaseClient, loop: asyncio.AbstractEventLoop) -> None:
-        self._client, self._clock = client, client.member.environment.clock
+    def __init__(self, services: Services, loop: asyncio.AbstractEventLoop) -> None:
+        self._services, self._client, self._clock = services, services.lease, services.environment.clock
         self._library = Mailbox(loop)
         self._lock = threading.RLock()
-        self._number = client.member.environment.random.getrandbits(48)  # unlike an earlier block's
+        self._number = services.environment.random.getrandbits(48)  # unlike an earlier block's
         self._tenure = Tenure(None)
         self._view: View | None = None
         self._renewal: LeaseRenewed | None = None
@@ -148,7 +149,7 @@ class Claims:
             if self.end:
                 raise StateError(self.end)
             if len(self.all) >= CLAIMS_LIMIT:
-                self._client.member.count("locks_refused")
+                self._services.count("locks_refused")
                 raise Overloaded(f"this member holds or awaits {CLAIMS_LIMIT} locks, which is the limit")
             claim.number = self._number = self._number + 1
             claim.since = self._clock()
@@ -162,7 +163,7 @@ class Claims:
         if claim.verdict is None:
             cause = "it is held, or no grantor is ready" if claim.waits else "no grantor is ready"
             problem = f"no grant of the lock {claim.name!r} within {claim.timeout:g} s"
-            raise WaitTimeout(self._client.explain(problem, cause))
+            raise WaitTimeout(self._services.explain(problem, cause))
         if not isinstance(held := claim.verdict, HeldLock):
             if not (optional and isinstance(held, WaitTimeout)):
                 raise held
@@ -184,7 +185,7 @@ class Claims:
         with self._lock:
             is_new, claim.has_overrun = not claim.has_overrun, True
         if is_new:
-            self._client.member.count("exclusive_overruns")
+            self._services.count("exclusive_overruns")
             log.report(logging.ERROR, "a lock was held after its lease had ended", item=claim.name)
 
     def release(self, claim: Claim) -> float:
@@ -232,7 +233,7 @@ class Claims:
 
     def follow(self, view: View | None) -> None:
         """Take the next view, or None while no view shows this block."""
-        me = view and view.member(self._client.member.endpoint)
+        me = view and view.member(self._services.endpoint)
         identity = (view.cluster_id, me.node_id.hex()) if view and me else None
         if identity != self._tenure.identity:
             self._interrupt()
@@ -258,7 +259,7 @@ class Claims:
         try:
             identity, session, polls, verdicts = Poll.decode(payload)
         except WireError:
-            self._client.member.count("malformed:call")
+            self._services.count("malformed:call")
             raise NotExecuted("the poll is malformed") from None
         if self._tenure.identity is None:  # a refusal would cost a pause and a relay
             await self.changed.until(lambda: self._tenure.identity or self.end, self._clock() + VIEW_TIMEOUT)
@@ -342,7 +343,7 @@ class Claims:
                 claim.verdict, claim.since = self._read_verdict(claim, verdict, tenure), now
                 granted += claim.held is not None
                 claim.notify()
-        self._client.member.count("locks_granted", granted)
+        self._services.count("locks_granted", granted)
 
     def _read_verdict(self, claim: Claim, verdict: Verdict, tenure: Tenure) -> HeldLock | RapidError:
         """Return the lock of a grant, which lasts as long as this tenure's leases, or a refusal's error."""
@@ -350,7 +351,7 @@ class Claims:
         if verdict == BUSY:
             return WaitTimeout(f"the lock {claim.name!r} is held, and the timeout is 0")
         if isinstance(verdict, str):
-            client.member.count("locks_refused")
+            self._services.count("locks_refused")
             return Overloaded(f"the lock {claim.name!r} was refused: {verdict}")
 
         def until() -> float:
@@ -370,7 +371,7 @@ class Claims:
         for claim in lost:
             claim.interrupt()
         if count := len(lost):
-            self._client.member.count("locks_lost", count)
+            self._services.count("locks_lost", count)
             log.warning("held locks are lost with the lease", count=count, item=lost[0].name)
             self._find_overruns()
 

@@ -9,7 +9,6 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
-from weakref import WeakKeyDictionary
 
 from rapid.errors import CallError, OutcomeUnknown, ServiceAbsent, WireError
 from rapid.locking.route import Route
@@ -17,8 +16,8 @@ from rapid.locking.table import Entry, Table
 from rapid.locking.wire import PARK, Listed, Poll, Report, Stamp, Verdict
 from rapid.log import log
 from rapid.overlay.member import LEVEL_0_4, is_known_to_speak
-from rapid.protocol.lease.drift import at_least
 from rapid.runtime.services.clock import clock
+from rapid.runtime.services.lease_rules import at_least
 from rapid.views.view import View, ViewChange, ViewGap
 from rapid.work.assignment import find_offers
 from rapid.work.wakeup import Wakeup
@@ -26,7 +25,7 @@ from rapid.work.wakeup import Wakeup
 if TYPE_CHECKING:
     from rapid.overlay.cut import Removal
     from rapid.overlay.member import Endpoint, Member, NodeId
-    from rapid.runtime.services.lease_client import LeaseClient
+    from rapid.runtime.services import Services
     from rapid.views.token import FencingToken
 
 PAUSE = 0.1
@@ -40,15 +39,18 @@ BATCH = 200
 """The most verdicts in one call. The thread that takes them must also renew the lease."""
 
 _NO_NEWS = Report(False, (), ())
-_serials: WeakKeyDictionary[LeaseClient, Iterator[int]] = WeakKeyDictionary()
-"""One for each member, because its next block may grant in the same version."""
+
+
+def _count_serials(services: Services) -> Iterator[int]:
+    """Create the serials that a member's blocks share: its next block may grant in the same version."""
+    return itertools.count(1)
 
 
 class Views:
     """What the views have told a block since it was entered. ``name`` is its singleton and its service."""
 
-    def __init__(self, client: LeaseClient, name: str) -> None:
-        self.client, self.name = client, name
+    def __init__(self, services: Services, name: str) -> None:
+        self.services, self.client, self.name = services, services.lease, name
         self.newest: View | None = None
         self.elected_in = inf
         """The version since which each view has made this member the grantor."""
@@ -64,7 +66,7 @@ class Views:
         if skipped or (isinstance(change, ViewChange) and not all(map(self._has_stopped, change.removed))):
             self._failed_at = clock()
         leader = view.offering("singleton", self.name).leader(name=self.name)
-        if leader is None or leader.node_id != self.client.member.node_id:
+        if leader is None or leader.node_id != self.services.node_id:
             self.elected_in = inf
         elif skipped or self.elected_in == inf:
             self.elected_in = view.version
@@ -85,12 +87,11 @@ class Views:
 
     def list_possible_holders(self, view: View) -> Sequence[Member]:
         """Return the members with the block's offer, and those that may hold locks without it."""
-        known = self.client.configuration
-        if known is None or (str(known.cluster_id), known.version) != (view.cluster_id, view.version):
+        if (marked := self.client.find_marked_members(view)) is None:
             return view.members  # the levels are those of a newer view, which comes next
         return [
             member
-            for member in known.members
+            for member in marked
             if find_offers(view, member.endpoint, "singleton", self.name)
             or not is_known_to_speak(member, LEVEL_0_4)
         ]
@@ -100,7 +101,7 @@ class Views:
         members = () if self.newest is None else self.newest.endpoints
         # from the addressee on, so that a grantor with many bad links does not burden one relay
         at = members.index(to) if to in members else 0
-        others = [one for one in members[at:] + members[:at] if one not in (to, self.client.member.endpoint)]
+        others = [one for one in members[at:] + members[:at] if one not in (to, self.services.endpoint)]
         return sorted(others, key=lambda one: not self.has_offer(one))
 
     async def outwait_removed(self) -> None:
@@ -135,7 +136,7 @@ class Grantor:
 
     def __init__(self, views: Views) -> None:
         self._views, self._table = views, Table()
-        self._serials = _serials.setdefault(views.client, itertools.count(1))
+        self._serials = views.services.shared(_count_serials)
         self._peers: dict[NodeId, _Peer] = {}
         self._unheard: set[_Peer | None] = {None}
         """The members whose locks are unknown. None stands for those that were removed before this run."""
@@ -175,7 +176,7 @@ class Grantor:
 
     def _create_peer(self, member: Member) -> _Peer:
         views, at = self._views, member.endpoint
-        route = Route(views.client.member.calls, at, views.name, partial(views.list_relays, at))
+        route = Route(views.services.calls, at, views.name, partial(views.list_relays, at))
         return _Peer(member, self._view.cluster_id, route)
 
     async def _forget(self, peer: _Peer | None) -> None:
@@ -237,7 +238,7 @@ class Grantor:
                 return
             if not is_counted:  # only now, because a poll may fail on a sound link
                 is_counted = True
-                self._views.client.member.count("locks_relayed")
+                self._views.services.count("locks_relayed")
             await asyncio.sleep(RETRY_LINK_AFTER)
 
     async def _push(self, peer: _Peer) -> None:
@@ -264,7 +265,7 @@ class Grantor:
             peer.decided.fire()
             if isinstance(error, CallError):
                 raise
-            self._views.client.member.count("malformed:call")
+            self._views.services.count("malformed:call")
             raise OutcomeUnknown("its response is malformed") from None
 
     def _apply(self, peer: _Peer, is_whole: bool, ended: Sequence[int], claims: Sequence[Listed]) -> None:

@@ -6,11 +6,12 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
-from rapid.protocol.lease.offers import Offer
+from rapid.runtime.services.lease_rules import Offer
 from rapid.work.assignment import find_offers
 
 if TYPE_CHECKING:
-    from rapid.runtime.services.lease_client import Block, LeaseClient
+    from rapid.runtime.services import Services
+    from rapid.runtime.services.lease_client import Work
     from rapid.views.view import View
 
 
@@ -21,17 +22,17 @@ class Presence:
     unregistered. It runs on the library's thread.
 
     Args:
-        client: The member.
+        services: The member.
         block: The registered block.
         name: The name of its singleton.
         follow: Takes each view that shows the block, and None in place of any other.
     """
 
     def __init__(
-        self, client: LeaseClient, block: Block, name: str, follow: Callable[[View | None], None]
+        self, services: Services, block: Work, name: str, follow: Callable[[View | None], None]
     ) -> None:
-        self._client, self._block, self._follow = client, block, follow
-        self._offer = Offer("singleton", name, float(client.settings.lease), active=False)
+        self._services, self._block, self._follow = services, block, follow
+        self._offer = Offer("singleton", name, float(services.settings.lease), active=False)
         self._view: View | None = None
         self._announce()
 
@@ -44,15 +45,15 @@ class Presence:
 
     def withdraw(self) -> None:
         """Let the offer go with the singleton's, which saves a view. The block must have ended its locks."""
-        self._client.offer(self._block, None)
+        self._services.lease.offer(self._block, None)
 
     def _announce(self) -> None:
-        self._announced: Future[View] = self._client.offer(self._block, self._offer)
+        self._announced: Future[View] = self._services.lease.offer(self._block, self._offer)
         # no view follows if the last one has an equal offer already
-        self._announced.add_done_callback(lambda _: self._client.member.call(self._pass_on))
+        self._announced.add_done_callback(lambda _: self._services.call(self._pass_on))
 
     def _pass_on(self) -> None:
-        view, me, offer = self._view, self._client.member.endpoint, self._offer
+        view, me, offer = self._view, self._services.endpoint, self._offer
         is_shown = view and self._is_announced_in(view) and find_offers(view, me, offer.kind, offer.name)
         self._follow(view if is_shown else None)
 
@@ -63,5 +64,5 @@ class Presence:
         first = self._announced.result()
         if first.cluster_id != view.cluster_id:
             # the reader of the views is either ahead of that one, or behind the member
-            return self._client.view is not None and self._client.view.cluster_id == view.cluster_id
+            return self._services.view is not None and self._services.view.cluster_id == view.cluster_id
         return first.version <= view.version

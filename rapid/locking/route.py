@@ -9,7 +9,7 @@ from rapid.runtime.services.relay import request_through
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
-    from rapid.transport.calls import Calls
+    from rapid.runtime.services.calls import Calls
 
 FIRST_TIMEOUT = 1.0
 """Seconds for a call until calls have failed. A link that drops packets reports no error."""

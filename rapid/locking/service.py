@@ -19,11 +19,11 @@ from rapid.errors import SettingsError, StateError
 from rapid.locking.claims import Claim, Claims, HeldLock
 from rapid.locking.grantor import Grantor, Views
 from rapid.locking.presence import Presence
+from rapid.runtime.services import services_of
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.environment import current
-from rapid.runtime.services.kept_items import Kept
 from rapid.runtime.services.relay import serve_relay
-from rapid.runtime.services.survey import LOCKS_PREFIX, serve_lock_survey
+from rapid.runtime.services.survey import LOCKS_PREFIX, LockBlock, serve_lock_survey
 from rapid.views.lock_status import LockStatus
 from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap
 from rapid.views.work_status import SAMPLE, WorkStatus
@@ -31,10 +31,10 @@ from rapid.work.reporter import report_stray
 from rapid.work.singleton import singleton
 
 if TYPE_CHECKING:
+    from rapid import Changes
     from rapid.cluster import Cluster
     from rapid.overlay.member import Endpoint
-    from rapid.protocol.outputs import LeaseRenewed
-    from rapid.runtime.feed import Changes
+    from rapid.runtime.services.lease_rules import LeaseRenewed
 
 NAME_LIMIT = 255
 ANSWER_LEASES = 5
@@ -42,15 +42,15 @@ ANSWER_LEASES = 5
 _ENDED = "the block of locks has ended"
 
 
-class Service:
-    """One block. To its member it is a block that keeps the lease, and owns no item."""
+class Service(LockBlock):
+    """One block. To its member it is work that keeps the lease, and has no items to hand off."""
 
-    offer = None
     _is_entered = _has_strays = False
     _views: Views | None = None
 
     def __init__(self, cluster: Cluster, name: str) -> None:
-        self.cluster, self._name = cluster, _check_name(name, 100)
+        self._cluster, self._name = cluster, _check_name(name, 100)
+        self.services = services_of(cluster)
         self._started: Future[None] = uncancellable_future()
         self._ended: Future[None] = uncancellable_future()
 
@@ -59,12 +59,13 @@ class Service:
         """Begin to run, and surround the wait for the future, which is done when the block takes claims."""
         if self._is_entered:
             raise StateError("this block can be entered once; make a new one")
-        environment = self.cluster._require_member().environment
+        self.services.require_member()
+        environment = self.services.environment
         self._context = Context()  # without the lease of the code that enters the block
         self._context.run(current.set, environment)
         self._thread = environment.library_loop()
         self._loop = self._thread.enter(self._end)
-        self.claims: Claims = Claims(self.cluster.lease_client, self._loop)
+        self.claims: Claims = Claims(self.services, self._loop)
         self._is_entered = True
         self._loop.call_soon_threadsafe(self._start, context=self._context.copy())
         try:
@@ -77,10 +78,10 @@ class Service:
         """Check the arguments of a request, and return its claim."""
         seconds = to_seconds("timeout", inf if timeout is None else timeout)
         require_whole("limit", limit, 1, 2**31)
-        self.cluster._require_same_process()
+        self.services.require_same_process()
         if not self._started.done():
             raise StateError("the block of locks is not entered yet")
-        longest = seconds if seconds > 0 else ANSWER_LEASES * self.cluster.settings.lease
+        longest = seconds if seconds > 0 else ANSWER_LEASES * self.services.settings.lease
         return Claim(_check_name(name, NAME_LIMIT), limit, seconds > 0, longest, notify)
 
     @contextmanager
@@ -97,13 +98,13 @@ class Service:
             with self.claims.use(claim, optional=optional) as held:
                 yield held
         finally:
-            if self.cluster._is_mine:  # a forked child holds nothing
+            if self.services.is_mine:  # a forked child holds nothing
                 changed.clear()
                 changed.wait(self.claims.release(claim))
 
     def report_stray(self, claim: Claim, task: asyncio.Task[Any], created_at: str) -> None:
         """Count a task that goes on after its lock was lost, and warn of the block's first one."""
-        self.cluster.lease_client.member.count("exclusive_stray_tasks")
+        self.services.count("exclusive_stray_tasks")
         if not self._has_strays:
             self._has_strays = True
             report_stray(f"locks {self._name!r}", claim.name, task, created_at)
@@ -116,10 +117,6 @@ class Service:
 
     def on_renewed(self, event: LeaseRenewed) -> None:
         self.claims.renew(event)
-
-    def kept(self) -> Kept:
-        """Return no item: only blocks with an offer are asked."""
-        return Kept("", 0, ())
 
     def status(self) -> WorkStatus:
         count, held = len(self.claims.all), tuple(claim.name for claim in self.claims.list_held())
@@ -161,7 +158,7 @@ class Service:
         A cancelled exit does not wait for its block, and the application may enter the next one at once.
         """
         claims = self.claims
-        for block in self.cluster.lease_client.blocks:
+        for block in self.services.lease.work:
             if isinstance(block, Service) and block.name == self._name and block.claims.end:
                 ended = block._ended
                 ended.add_done_callback(lambda _: claims.changed.fire())
@@ -170,28 +167,28 @@ class Service:
 
     async def _run(self) -> None:
         """Answer the grantor, and stand for that role, until the block ends and its holders have stopped."""
-        client, claims = self.cluster.lease_client, self.claims
-        views = self._views = Views(client, LOCKS_PREFIX + self._name)
+        services, client, claims = self.services, self.services.lease, self.claims
+        views = self._views = Views(services, LOCKS_PREFIX + self._name)
         if not await self._outwait_predecessor():
             return
-        serve_relay(client)
+        serve_relay(services)
         with ExitStack() as stack:
             try:
-                stack.callback(client.member.calls.serve(views.name, claims.answer))
+                stack.callback(services.calls.serve(views.name, claims.answer))
             except StateError:
                 raise StateError(f"this member is already in locks {self._name!r}; share them") from None
-            stack.callback(serve_lock_survey(client.member.calls, self))
+            stack.callback(serve_lock_survey(services.calls, self))
             client.register(self)
             stack.callback(client.unregister, self)
             client.acquire(self)
             stack.callback(client.give_up, self)
-            presence = Presence(client, self, views.name, claims.follow)
-            stack.callback((changes := client.changes()).close)
+            presence = Presence(services, self, views.name, claims.follow)
+            stack.callback((changes := services.changes(first=True)).close)
             stack.callback(asyncio.create_task(self._follow(changes, views, presence)).cancel)
             try:
                 # without state, so the singleton begins only when all earlier removals are safe
                 async with singleton(
-                    self.cluster,
+                    self._cluster,
                     lambda token: Grantor(views).run(token),
                     name=views.name,
                     exclusive=True,

@@ -29,11 +29,12 @@ from rapid.messaging.inbox import Inbox
 from rapid.messaging.ledger import Ledger
 from rapid.messaging.watch import Watch
 from rapid.overlay.member import Endpoint, Member, as_endpoint
+from rapid.runtime.services import services_of
 from rapid.views.view import Evicted, QuorumLost, ViewChange, ViewGap
 from rapid.work.calls import check_bytes
 
 if TYPE_CHECKING:
-    from rapid.runtime.feed import Changes
+    from rapid import Changes
 
 QUEUE_LIMIT = 64 * 1024 * 1024
 NAME_LIMIT = 255
@@ -120,6 +121,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             require_function("missed", missed, "a function without arguments")
         require_whole("queue_limit", queue_limit, 1)
         self._cluster = cluster
+        self._services = services_of(cluster)
         self._name = name
         self._handle = handle
         self._missed = missed
@@ -135,26 +137,26 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     async def __aenter__(self) -> Self:
         if self._entered:
             raise StateError("this block can be entered once; make a new one")
-        member, service = self._cluster._require_member(), f"publish:{self._name}"
-        client = self._client = self._cluster.lease_client
+        services, service = self._services, f"publish:{self._name}"
+        services.require_member()
         self._loop, self._context = asyncio.get_running_loop(), copy_context()
         me = Member(self._cluster.endpoint, self._cluster.node_id)
         self._inbox = Inbox(me, self._queue_limit, self._deliver, self._report_gap, self._spawn)
         with ExitStack() as stack:
-            account = Ledger.of(member).open(service, self._queue_limit)
+            account = services.shared(Ledger).open(service, self._queue_limit)
             stack.callback(setattr, account, "is_open", False)
             listens = self._handle is not None
             self._exchange = Exchange(
-                client, service, self._inbox, account, self._spawn, self._report_drop, listens=listens
+                services, service, self._inbox, account, self._spawn, self._report_drop, listens=listens
             )
-            stack.callback(client.member.calls.serve(service, self._exchange.answer))
-            watch = Watch(client, alarms := f"alarm:{self._name}", self._exchange, self._inbox)
+            stack.callback(services.calls.serve(service, self._exchange.answer))
+            watch = Watch(services, alarms := f"alarm:{self._name}", self._exchange, self._inbox)
             if self._handle is not None:
-                stack.callback(client.member.calls.serve(alarms, watch.answer))
-                stack.callback(client.member.calls.serve(f"ask:{self._name}", self._answer))
+                stack.callback(services.calls.serve(alarms, watch.answer))
+                stack.callback(services.calls.serve(f"ask:{self._name}", self._answer))
             stack.callback((changes := self._cluster.changes()).close)
             stack.callback(self._exchange.stop)
-            self._services = stack.pop_all()  # all of them or none: a name may be taken
+            self._served = stack.pop_all()  # all of them or none: a name may be taken
         self._entered = self._open = True
         self._spawn(self._follow(changes))
         self._spawn(watch.run())
@@ -169,11 +171,11 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> None:
         """Send what was published, and let the handlers finish what has arrived."""
         self._open = False
-        if kind is GeneratorExit or not self._cluster._is_mine:  # nothing can be awaited
+        if kind is GeneratorExit or not self._services.is_mine:  # nothing can be awaited
             return
         try:
             await self._exchange.finish(EXIT_TIMEOUT)
-            self._services.close()  # first, so that no new handler starts while those that run may finish
+            self._served.close()  # first, so that no new handler starts while those that run may finish
             if running := [*self._inbox.tasks, *self._calls]:
                 await asyncio.wait(running, timeout=EXIT_TIMEOUT)
         finally:
@@ -227,7 +229,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self._require_open()
         if not await self._exchange.flush(inf if timeout is None else timeout):
             self._require_open()
-            self._cluster._require_member()
+            self._services.require_member()
             raise WaitTimeout(f"timed out after {timeout} s waiting for the listeners of {self!r}")
 
     async def call(
@@ -262,9 +264,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             raise NotExecuted(f"the call to {at} was not executed: that member is not in the view")
         # with the node id, because another process may have taken that address by now
         head = bytes(node_id or _ANY_PROCESS)
-        response = await self._client.member.calls.request(
-            at, f"ask:{self._name}", payload, timeout, head=head
-        )
+        response = await self._services.calls.request(at, f"ask:{self._name}", payload, timeout, head=head)
         if response[:1] == _RESULT:
             return response[1:]
         raise HandlerError(f"the handler of {self!r} on {at} raised {response[1:].decode(errors='replace')}")
@@ -304,13 +304,13 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         }
 
     def _require_open(self) -> None:
-        self._cluster._require_same_process()
+        self._services.require_same_process()
         if not self._open:
             raise StateError(f"{self!r} can be used only within its block")
 
     def _require_running(self) -> None:
         self._require_open()
-        if self._client.closed:
+        if self._services.closed:
             raise StateError("the member is closed")
 
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -321,7 +321,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     async def _stop(self) -> None:
         self._open = False
-        self._services.close()
+        self._served.close()
         if tasks := [*self._tasks, *self._calls]:
             for task in tasks:
                 task.cancel()
@@ -377,7 +377,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     async def _report_gap(self, sender: Member, reason: str) -> None:
         if self._handle is None:
             return
-        self._client.member.count("message_gaps")
+        self._services.count("message_gaps")
         if self._may_warn("message_gaps"):
             log.warning(
                 "messages may have been missed", block=repr(self), peer=str(sender.endpoint), reason=reason
@@ -400,14 +400,14 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         return True
 
     def _report_drop(self, listener: Member, count: int) -> None:
-        self._client.member.count("messages_dropped", count)
+        self._services.count("messages_dropped", count)
         if self._may_warn("messages_dropped"):
             log.warning(
                 "a listener has not taken messages in time", block=repr(self), peer=str(listener.endpoint)
             )
 
     def _report_failure(self, counter: str, error: BaseException) -> None:
-        self._client.member.count(counter)
+        self._services.count(counter)
         if self._may_warn(f"{counter} {type(error).__name__}"):
             log.report(logging.ERROR, "a handler of messages failed", block=repr(self), exc_info=error)
 

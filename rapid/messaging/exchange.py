@@ -23,7 +23,7 @@ from rapid.work.wakeup import Wakeup
 
 if TYPE_CHECKING:
     from rapid.messaging.inbox import Inbox
-    from rapid.runtime.services.lease_client import LeaseClient
+    from rapid.runtime.services import Services
     from rapid.views.view import View
 
 TIMEOUT = 6.0
@@ -49,7 +49,7 @@ class Exchange:
 
     def __init__(
         self,
-        client: LeaseClient,
+        services: Services,
         service: str,
         inbox: Inbox,
         account: Account,
@@ -59,7 +59,7 @@ class Exchange:
         listens: bool,
     ) -> None:
         self.peers: dict[Endpoint, Peer] = {}
-        self._client = client
+        self._services = services
         self._service = service
         self._inbox = inbox
         self._spawn = spawn
@@ -114,7 +114,7 @@ class Exchange:
     @property
     def owes_count(self) -> bool:
         """Whether a listener has not learned that it lacks messages of an earlier block."""
-        return self._account.owes_count(self._client.view or ())
+        return self._account.owes_count(self._services.view or ())
 
     def ends_without_loss(self, member: Member) -> bool:
         """Return whether this listener has confirmed all messages of a member, however that ends."""
@@ -122,7 +122,7 @@ class Exchange:
 
     def follow_view(self) -> None:
         """Greet the members that are new in the newest view, and give up those that are gone."""
-        view, me = self._client.view, self._client.member.endpoint
+        view, me = self._services.view, self._services.endpoint
         if view is None or view is self._view or self._stopped:
             return
         has_moved = self._view is not None and self._view.cluster_id != view.cluster_id
@@ -237,7 +237,7 @@ class Exchange:
         if first == start and sum(map(len, payloads)) <= EARLY_BYTES:
             peer.copied = first + len(payloads)
             copy = Batch(self._account.origin, self._session, peer.session, first, EARLY, payloads)
-            self._client.member.calls.notify(peer.member.endpoint, self._service, copy.encode())
+            self._services.calls.notify(peer.member.endpoint, self._service, copy.encode())
             self._confirming = self._confirming or self._loop.call_later(CONFIRM_DELAY, self._confirm)
 
     def _confirm(self) -> None:
@@ -267,7 +267,7 @@ class Exchange:
 
     async def _send(self, peer: Peer) -> None:
         pause = FIRST_PAUSE
-        while self._needs_batch(peer) and not self._client.closed:
+        while self._needs_batch(peer) and not self._services.closed:
             if await (self._send_batch(peer) if peer.present else self._audit(peer)):
                 pause = FIRST_PAUSE
                 self.wake()
@@ -290,7 +290,7 @@ class Exchange:
         head, request = batch.encode_apart()
         timeout = TIMEOUT + len(request) / SLOWEST_LINK
         try:
-            response = await self._client.member.calls.request(
+            response = await self._services.calls.request(
                 peer.member.endpoint, self._service, request, timeout, head=head
             )
             answer = self._decode(response)
@@ -317,7 +317,7 @@ class Exchange:
         """Ask a member without a block what it has published, and return whether an answer came."""
         peer.due, at = False, peer.member.endpoint
         try:
-            if count := await self._client.member.calls.request(
+            if count := await self._services.calls.request(
                 at, LEDGER_SERVICE, self._service.encode(), TIMEOUT
             ):
                 self._inbox.accept(peer.member, batch := self._decode(count))
@@ -342,7 +342,7 @@ class Exchange:
         try:
             return Batch.decode(data)
         except WireError:
-            self._client.member.count("malformed:call")
+            self._services.count("malformed:call")
             raise NotExecuted("the batch is malformed") from None
 
     def _learn(self, peer: Peer, batch: Batch) -> None:
@@ -388,6 +388,6 @@ class Exchange:
     async def _until(self, condition: Callable[[], bool], seconds: float) -> bool:
         """Wait for a condition, at most until this block or its member ends, and return whether it holds."""
         await self._changed.until(
-            lambda: condition() or self._stopped or self._client.closed, clock() + seconds
+            lambda: condition() or self._stopped or self._services.closed, clock() + seconds
         )
         return condition()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Container
+from collections.abc import Container
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -20,14 +20,10 @@ from rapid.overlay.member import Endpoint
 from rapid.runtime.services.environment import environment
 
 if TYPE_CHECKING:
-    from rapid.runtime.member_run import MemberRun
+    from rapid.runtime.services import Services
 
 LEDGER_SERVICE = "published"
 """Takes the service name of a block. Answers with an empty batch, or with nothing unless that has ended."""
-FAREWELL_TIMEOUT = 0.5
-"""Seconds that a leave waits for its listeners. One that gets no farewell calls ``missed`` needlessly."""
-
-_creating = threading.Lock()
 
 
 @dataclass
@@ -56,21 +52,13 @@ class Account:
 class Ledger:
     """The accounts of one member. Thread-safe."""
 
-    def __init__(self, member: MemberRun) -> None:
-        self._member = member
+    def __init__(self, services: Services) -> None:
+        self._services = services
         self._accounts: dict[str, Account] = {}
         self._is_leaving = False
         self._lock = threading.Lock()
-        self._tasks: list[asyncio.Task[None]] = []
-        member.call(lambda: member.calls.serve(LEDGER_SERVICE, self._answer))
-
-    @classmethod
-    def of(cls, member: MemberRun) -> Ledger:
-        """Return the ledger of a member, which is created at the first use."""
-        with _creating:
-            if not isinstance(member.farewell, Ledger):
-                member.farewell = cls(member)
-            return member.farewell
+        services.call(lambda: services.calls.serve(LEDGER_SERVICE, self._answer))
+        services.before_leave(self._send_farewell)
 
     def open(self, service: str, queue_limit: int) -> Account:
         """Return the account of a new block. Raises :class:`StateError` when it has one, or is final."""
@@ -87,8 +75,8 @@ class Ledger:
             self._accounts[service] = account
             return account
 
-    def __call__(self, leave: Callable[[], None]) -> None:
-        """Tell the listeners that the counts are final, and then leave."""
+    async def _send_farewell(self) -> None:
+        """Tell the listeners that the counts are final. One that is not told calls ``missed`` in vain."""
         with self._lock:
             self._is_leaving = True
             ended = {service: account for service, account in self._accounts.items() if not account.is_open}
@@ -96,31 +84,26 @@ class Ledger:
         async def tell(listener: Endpoint, service: str, batch: bytes) -> None:
             # without a timeout, which would make a listener with a busy event loop refuse the farewell
             with suppress(CallError):
-                await self._member.calls.request(listener, service, batch)
+                await self._services.calls.request(listener, service, batch)
 
-        async def tell_all() -> None:
-            telling = [
-                asyncio.create_task(tell(listener, service, account.encode(FINAL)))
+        await asyncio.gather(
+            *(
+                tell(listener, service, account.encode(FINAL))
                 for service, account in ended.items()
                 for listener in account.listeners
-            ]
-            self._tasks += telling
-            if telling:
-                await asyncio.wait(telling, timeout=FAREWELL_TIMEOUT)
-            leave()
-
-        self._member.call(lambda: self._tasks.append(asyncio.create_task(tell_all())))
+            )
+        )
 
     async def _answer(self, listener: Endpoint, service: bytes) -> bytes:
         is_leaving = self._is_leaving  # first: until then another block may follow the account's
         account = self._accounts.get(service.decode(errors="replace"))
         if account is None or account.is_open:
             return b""
-        if listener not in account.listeners and (view := self._member.lease.view) is not None:
+        if listener not in account.listeners and (view := self._services.view) is not None:
             # without those that are gone, which a long-lived member would collect
             account.listeners = {one: None for one in (*account.listeners, listener) if one in view}
         account.uninformed.pop(listener, None)
         # without a block it can raise no alarm, so its neighbours do that while the flag is missing
-        flags = 0 if account.owes_count(self._member.lease.view or ()) else ALARMS
+        flags = 0 if account.owes_count(self._services.view or ()) else ALARMS
         # a listener that enters during a slow leave is too late for the farewell
         return account.encode(flags | FINAL * is_leaving)

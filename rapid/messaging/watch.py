@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from rapid.messaging.exchange import Exchange
     from rapid.messaging.inbox import Inbox
     from rapid.overlay.member import Endpoint
-    from rapid.runtime.services.lease_client import LeaseClient
+    from rapid.runtime.services import Services
 
 TICK = 3.0
 """Seconds between a block's looks at its peers. It counts ticks, so its own pauses are no silence."""
@@ -50,8 +50,8 @@ _ALARM = struct.Struct("<16sH")
 class Watch:
     """Polls the quiet peers of a block, reports the silent ones, and raises and passes on alarms."""
 
-    def __init__(self, client: LeaseClient, service: str, exchange: Exchange, inbox: Inbox) -> None:
-        self._client = client
+    def __init__(self, services: Services, service: str, exchange: Exchange, inbox: Inbox) -> None:
+        self._services = services
         self._service = service
         self._exchange = exchange
         exchange.raise_alarm = self._spread
@@ -67,7 +67,7 @@ class Watch:
         while True:
             self._passed_on.clear()
             if self._is_stuck():
-                self._spread(self._client.member.node_id)
+                self._spread(self._services.node_id)
             if self._exchange.listens:
                 self._tick()
             await asyncio.sleep(TICK)
@@ -75,7 +75,7 @@ class Watch:
     async def answer(self, sender: Endpoint, request: bytes) -> bytes:
         """Take an alarm."""
         if len(request) != _ALARM.size:
-            self._client.member.count("malformed:call")
+            self._services.count("malformed:call")
             return b""
         suspect, hops = _ALARM.unpack(request)
         self._exchange.follow_view()
@@ -107,7 +107,7 @@ class Watch:
             quiet = [peer for peer in unpolled if peer.present is present and peer.quiet >= ticks]
             for peer in nlargest(POLLS_PER_TICK, quiet, key=lambda peer: peer.quiet):
                 self._exchange.poll(peer)
-        self._inbox.forget_former(self._client.view or ())
+        self._inbox.forget_former(self._services.view or ())
 
     def _is_stuck(self) -> bool:
         """Return whether a listener lacks messages of this member, and has confirmed none for a tick."""
@@ -121,10 +121,10 @@ class Watch:
             self._passed_on.append(suspect)
             alarm = _ALARM.pack(suspect, hops - 1)
             for peer in filter(_passes_alarms, self._find_neighbours()):
-                self._client.member.calls.notify(peer.member.endpoint, self._service, alarm)
+                self._services.calls.notify(peer.member.endpoint, self._service, alarm)
 
     def _find_neighbours(self) -> dict[Peer, None]:
-        me = self._client.member.node_id
+        me = self._services.node_id
         peers = (peer for peer in self._exchange.peers.values() if not is_sender(peer.member))
         ring = sorted(peers, key=lambda peer: (peer.member.node_id < me, peer.member.node_id))
         neighbours: dict[Peer, None] = {}

@@ -2,27 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
-from typing import Any
 
 from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
 from rapid.log import log
 
 DETECTOR_REPLACED = "the failure detector raised and is replaced by the default one"
 """The event in the log. It is logged for the first failure detector of a member; the others are counted."""
-
-
-def is_own_end(error: BaseException, task: asyncio.Task[Any] | None) -> bool:
-    """Whether an error that was just raised ends the task itself, and so must be raised again.
-
-    That is so when the task is cancelled, or when its coroutine is closed from outside. But code that the
-    task calls may raise ``CancelledError`` and ``GeneratorExit`` as well, when it awaits something that was
-    ended that way.
-    """
-    if not isinstance(error, asyncio.CancelledError | GeneratorExit):
-        return False
-    return task is None or task.cancelling() > 0 or asyncio.current_task(task.get_loop()) is not task
 
 
 def contained(

@@ -98,7 +98,11 @@ class Lifecycle:
                 removed=_named(removal.endpoint for removal in changed.removed),
                 updated=_named(sorted(member.endpoint for member in changed.updated)),
             )
-        elif before is not None and view._values != before._values and view.members == before.members:
+        elif (
+            before is not None
+            and view.agreed_values != before.agreed_values
+            and view.members == before.members
+        ):
             log.debug("agreed values changed", local=self._local, version=view.version)
         else:
             failed = [gone for gone in change.removed if not gone.left]

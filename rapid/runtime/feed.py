@@ -8,6 +8,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from math import inf
@@ -193,6 +194,16 @@ class Feed:
     def reader(self, *, first: bool = False) -> Changes:
         """Return a new reader for use on an event loop; ``first`` gives it priority."""
         return Changes(self, first=first)
+
+    async def wait_for(self, predicate: Callable[[View], bool]) -> View:
+        """Return the first view, from the newest on, for which a predicate holds; StateError at the end."""
+        if self.closed:
+            raise StateError("the member is closed")
+        with closing(self.reader()) as changes:
+            async for change in changes:
+                if isinstance(change, ViewChange | ViewGap) and predicate(change.view):
+                    return change.view
+        raise StateError("the member was closed before such a view came")
 
     # the lock must be held for the remaining methods
 

@@ -6,10 +6,10 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 
+from rapid.concurrency.tasks import is_own_end
 from rapid.log import log
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member, NodeId
-from rapid.runtime.contained import is_own_end
 
 HealthCheck = Callable[[Member], Awaitable[bool]]
 """Returns whether a member is healthy. Awaited on the library's own event loop and thread: it must not

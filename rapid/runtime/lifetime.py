@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import warnings
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -27,6 +26,7 @@ from rapid.runtime import sigterm
 from rapid.runtime.causes import explain_error
 from rapid.runtime.feed import Feed
 from rapid.runtime.loading import loaded
+from rapid.runtime.member_services import MemberServices
 from rapid.runtime.options import Options
 from rapid.runtime.seeds import lookup_timeout
 from rapid.runtime.services.environment import environment
@@ -63,8 +63,8 @@ class Lifetime:
         self._feed = Feed()
         self._on_start: list[Callable[[], None]] = []
         """Functions that :meth:`start` calls once, on its event loop."""
-        self._binding = self._started = self._closed = False
-        self._pid = os.getpid()
+        self._binding = False
+        self._services = MemberServices(self._feed, listen, advertise, options)
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -82,11 +82,11 @@ class Lifetime:
         A member with ``state`` is only closed, however the block ends, and stays a member: call :meth:`leave`
         in the block where it should leave.
         """
-        if not self._is_mine:
+        if not self._services.is_mine:
             return
         if isinstance(error, GeneratorExit):
             # a coroutine that is being closed cannot await anything
-            self._closed = True
+            self._services.is_closing = True
             if self._run is not None:
                 self._run.retire()
             return
@@ -111,7 +111,9 @@ class Lifetime:
             await self.close()
 
     def __del__(self) -> None:
-        if self._run is not None and not (self._closed or self._feed.closed) and self._is_mine:
+        if self._run is None or self._services.is_closing or self._feed.closed:
+            return
+        if self._services.is_mine:
             warnings.warn(
                 f"{self._run} goes on though its Cluster is gone, until the process ends: use "
                 "`async with`, or await leave()",
@@ -124,7 +126,7 @@ class Lifetime:
         run = self._run
         where = run.endpoint if run is not None and run.is_bound else self._listen
         # the feed's lock may have been held by another thread when the process was forked
-        state = self._feed.status.state if self._is_mine else "of another process"
+        state = self._feed.status.state if self._services.is_mine else "of another process"
         return f"Cluster({where}, {state})"
 
     def __reduce__(self) -> NoReturn:
@@ -134,18 +136,19 @@ class Lifetime:
 
     async def bind(self) -> Endpoint:
         """Listen, and close on any failure."""
-        self._require_same_process()
-        if self._binding or self._closed:
+        self._services.require_same_process()
+        if self._binding or self._services.is_closing:
             raise StateError("a Cluster can be bound only once; create a new one")
         self._binding = True
         try:
             async with asyncio.timeout(BIND_TIMEOUT):
                 async with loaded("rapid.runtime.member_run"):
                     run = self._run = self._create_run()
+                self._services.attach(run)
                 if self._options.leave_at_sigterm and not run.environment.is_virtual:
                     sigterm.register(run)
                 bound = run.bind(self._listen, self._advertise)
-                if self._closed:  # by another thread, which has not seen the run yet
+                if self._services.is_closing:  # by another thread, which has not seen the run yet
                     raise StateError("the member was closed before it listened")
                 return await asyncio.wrap_future(bound)
         except TimeoutError as error:
@@ -160,19 +163,19 @@ class Lifetime:
 
     async def start(self) -> View:
         """Join, and close on any failure."""
-        self._require_same_process()
-        if self._started or self._closed:
+        self._services.require_same_process()
+        if self._services.has_started or self._services.is_closing:
             raise StateError("a Cluster can be started only once; create a new one")
         if self._binding and (self._run is None or not self._run.is_bound):
             raise StateError("bind() has not returned yet")
-        self._started = True
+        self._services.has_started = True
         pending, self._on_start = self._on_start, []
         for begin in pending:
             begin()
         try:
             if not self._binding:
                 await self.bind()
-            run, settings = self._require_bound(), self._options.settings
+            run, settings = self._services.require_bound(), self._options.settings
             limit = lookup_timeout(settings) + settings.join_timeout + JOIN_REPORT_TIMEOUT
             return await _await_view(run, None if limit == inf or run.resumes else limit)
         except TimeoutError as error:
@@ -185,9 +188,9 @@ class Lifetime:
 
     async def leave(self) -> None:
         """Hand off, leave and close."""
-        self._require_same_process()
+        self._services.require_same_process()
         run = self._run
-        if run is None or self._feed.view is None or self._closed or self._feed.closed:
+        if run is None or self._feed.view is None or self._services.is_closing or self._feed.closed:
             await self._abandon()
             return
         before, self._feed.departs = self._feed.status, True
@@ -213,8 +216,8 @@ class Lifetime:
 
     async def close(self) -> None:
         """Stop at once."""
-        self._require_same_process()
-        self._closed = True
+        self._services.require_same_process()
+        self._services.is_closing = True
         if self._run is None:
             self._feed.close(None)
         else:
@@ -222,55 +225,19 @@ class Lifetime:
             if not self._run.environment.is_virtual:
                 sigterm.restore_default()
 
-    def _require_view(self) -> View:
-        """Return the newest view; raise StateError while there is none."""
-        self._require_same_process()
-        if self._feed.view is None:
-            raise StateError("there is no view before start() has returned")
-        return self._feed.view
-
-    def _require_bound(self) -> MemberRun:
-        """Return the running member; raise StateError before its address is bound."""
-        self._require_same_process()
-        if self._run is None or not self._run.is_bound:
-            raise StateError("the member does not listen yet; call start() or bind() first")
-        return self._run
-
-    def _require_member(self, *, or_resuming: bool = False) -> MemberRun:
-        """Return the running member; raise StateError before it has joined and after its end."""
-        run = self._require_bound()
-        if self._closed or self._feed.closed:
-            raise StateError("the member is closed")
-        if not (or_resuming and run.resumes):
-            self._require_view()
-        return run
-
-    @property
-    def _is_mine(self) -> bool:
-        """Whether this process created the member, and is not a forked child."""
-        return os.getpid() == self._pid
-
-    def _require_same_process(self) -> None:
-        """Raise StateError in a forked child of the process that created the member."""
-        if not self._is_mine:
-            raise StateError(
-                f"this Cluster was created by process {self._pid} and cannot be used after a fork; "
-                f"create one in process {os.getpid()}, after the fork"
-            )
-
     def _create_run(self) -> MemberRun:
         """Create the run of the member, whose module was imported before."""
-        if self._closed:
+        if self._services.is_closing:
             raise StateError("the member was closed before it listened")
         from rapid.runtime.member_run import MemberRun
 
         with environment().at(self._listen.host).entered():
-            return MemberRun(self._feed, self._options)
+            return MemberRun(self._feed, self._options, self._services)
 
     async def _abandon(self) -> None:
         """Close. A member without ``state`` first leaves the cluster, which may have accepted it already."""
         try:
-            if self._run is not None and not self._closed:
+            if self._run is not None and not self._services.is_closing:
                 await self._wait_for_end(
                     self._run.retire(), self._options.settings.exit_timeout + CLOSE_TIMEOUT
                 )

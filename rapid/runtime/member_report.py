@@ -131,7 +131,7 @@ def _list_details(check: SelfCheck) -> dict[str, list[Any]]:
         ],
         "work": [
             {**asdict(status), "sample": status.sample[:5]}
-            for status in (block.status() for block in check.lease.blocks[: ROWS + 1])
+            for status in (block.status() for block in check.lease.work[: ROWS + 1])
         ],
         **_list_locks(check, view),
     }
@@ -141,7 +141,7 @@ def _list_locks(check: SelfCheck, view: View | None) -> dict[str, list[Row]]:
     """Return the oldest grants and the oldest requests, among which a stuck lock is."""
     held: list[Row] = []
     awaited: list[Row] = []
-    for block in lock_blocks(check.lease):
+    for block in lock_blocks(check.lease.work):
         grantor, locks = view and find_grantor(view, block.name), block.list_locks()
         for rows, is_held in ((held, True), (awaited, False)):
             chosen = (lock for lock in locks if (lock.token is not None) is is_held)

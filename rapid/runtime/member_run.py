@@ -44,6 +44,7 @@ from rapid.runtime.contained import contained
 from rapid.runtime.core import Core
 from rapid.runtime.driver import Driver
 from rapid.runtime.event_log import Lifecycle
+from rapid.runtime.farewells import Farewells
 from rapid.runtime.feed import Feed
 from rapid.runtime.member_report import encode_report
 from rapid.runtime.options import Options
@@ -55,6 +56,8 @@ from rapid.views.translator import ChangeTranslator
 from rapid.views.view import View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
+    from rapid.overlay.configuration import Configuration
+    from rapid.runtime.services import Services
     from rapid.transport.calls import Calls
     from rapid.transport.transport import Transport
 
@@ -80,8 +83,9 @@ class Update:
 class MemberRun:
     """Runs a node once. Callers get futures, and the feed gets the changes."""
 
-    def __init__(self, feed: Feed, options: Options) -> None:
+    def __init__(self, feed: Feed, options: Options, services: Services) -> None:
         self._feed = feed
+        self._services = services
         self.exit_timeout = options.settings.exit_timeout
         """Seconds that :meth:`retire` may take."""
         self._durable = options.state is not None
@@ -127,8 +131,7 @@ class MemberRun:
         self._calls: Calls | None = None
         self._calls_lock = threading.Lock()
         self._relays = False
-        self.farewell: Callable[[Callable[[], None]], None] = lambda leave: leave()
-        """Sends what must reach the others before this member leaves, and then calls its argument."""
+        self.farewells = Farewells(self.call)
 
     def bind(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
         """Begin to listen. The future fails with :class:`BindError` or :class:`TLSError`."""
@@ -194,7 +197,7 @@ class MemberRun:
 
     def leave(self) -> Future[bool]:
         """Leave the cluster. The future tells whether the other members agreed."""
-        self.farewell(self._driver.leave)
+        self.farewells.send(self._driver.leave)
         return self._left
 
     def retire(self) -> Future[None]:
@@ -243,6 +246,11 @@ class MemberRun:
     def node_id(self) -> NodeId:
         assert self._node is not None, "bind() comes first"
         return (self._driver.restored or self._node).member.node_id
+
+    @property
+    def configuration(self) -> Configuration | None:
+        """The node's newest configuration, which may be ahead of the feed's view."""
+        return None if self._node is None else self._node.configuration
 
     @property
     def calls(self) -> Calls:
@@ -318,7 +326,7 @@ class MemberRun:
 
             # the two ends of a bad link may be the only members in a block of locks
             self._relays = True
-            serve_relay(self.lease)
+            serve_relay(self._services)
 
     def _begin_update(self, update: Update, metadata: Mapping[str, str] | None, votes: bool | None) -> None:
         node, view = self._node, self._translator.view

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
+from rapid.concurrency.tasks import is_own_end
 from rapid.errors import EndpointError
 from rapid.log import log
 from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.parsing import normalize_address
-from rapid.runtime.contained import is_own_end
 from rapid.settings import Settings
 from rapid.transport import resolver
 from rapid.transport.resolver import explained, is_address

@@ -206,7 +206,7 @@ class SelfCheck:
             return (
                 f"no exclusive work runs here, because the voters have granted no lease for over {limit:g} s"
             )
-        for block in lock_blocks(self.lease):
+        for block in lock_blocks(self.lease.work):
             unheard = sorted(peer for peer in block.list_unheard() if peer in self.unreachable)
             if unheard and view is not None and find_grantor(view, block.name) == self.driver.transport.me:
                 return f"no member gets a lock: this new grantor must first reach {causes.list_some(unheard)}"

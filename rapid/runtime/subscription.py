@@ -6,9 +6,9 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
 
+from rapid.concurrency.tasks import is_own_end
 from rapid.errors import StateError
 from rapid.log import log
-from rapid.runtime.contained import is_own_end
 from rapid.runtime.feed import Feed
 from rapid.views.view import Change
 

@@ -10,16 +10,16 @@ from logging import WARNING
 from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
-from weakref import WeakKeyDictionary
 
 from rapid.arguments import require_bool, require_callable
 from rapid.durations import Duration, to_seconds
 from rapid.errors import StateError
 from rapid.log import log
-from rapid.protocol.recovery.embargo import embargo_time
-from rapid.runtime.services.agreed_values import compare_and_set, read_value, values_refusal
+from rapid.runtime.services import services_of
+from rapid.runtime.services.agreed_values import values_refusal
 from rapid.runtime.services.clock import clock, wall_clock_ns
 from rapid.runtime.services.environment import environment
+from rapid.runtime.services.lease_rules import embargo_time
 from rapid.scheduling.job import Job, ScheduledJob, choose_name
 from rapid.scheduling.options import create_ticks, read_duration, warn_of_flags
 from rapid.scheduling.singleton import ScheduleSingleton
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from rapid.cluster import Cluster
     from rapid.overlay.agreed_values import Value
     from rapid.overlay.member import Endpoint, Member
-    from rapid.runtime.services.lease_client import LeaseClient
+    from rapid.runtime.services import Services
 
 LONGEST_SLEEP = 1.0
 """Seconds between two readings of the wall clock, which may be set at any time."""
@@ -121,11 +121,12 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             handoff_timeout=to_seconds("handoff_timeout", handoff_timeout),
             cancel_tasks=cancel_tasks,
         )
+        self._services = services_of(cluster)
         self._ticks, self._zone = create_ticks(
             self._name, every, cron, timezone, 2 * cluster.settings.batch_max_delay
         )
         seconds = None if timeout is None else read_duration("timeout", timeout)
-        self._job = ScheduledJob(cluster, self._name, job, self._zone, seconds)
+        self._job = ScheduledJob(self._services, self._name, job, self._zone, seconds)
         warn_of_flags(
             self._name,
             every=every,
@@ -153,8 +154,8 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         return self._singleton.owner()
 
     async def __aenter__(self) -> Self:
-        client = self._cluster.lease_client
-        self._member, self._schedules = client.member, _Schedules.of(client)
+        self._services.require_view()
+        self._schedules = self._services.shared(_Schedules)
         if twin := self._schedules.find(self._name):
             if not twin._job.is_same(self._job):
                 raise StateError(
@@ -162,7 +163,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
                     f"{twin._job.name}; give each schedule its own name="
                 )
             self._stepping = twin._stepping
-        with self._member.environment.entered():
+        with self._services.environment.entered():
             await self._singleton.__aenter__()
             self._schedules.add(self)
             self._watcher = start_task(asyncio.get_running_loop(), self._watch())
@@ -188,10 +189,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
 
     def _show_problem(self, kind: str, problem: str | None) -> None:
         """Show a problem in the member's status, which stays ready, or remove it with None."""
-        if problem is None:
-            self._cluster._feed.problems.pop((id(self), kind), None)
-        else:
-            self._cluster._feed.problems[id(self), kind] = problem
+        self._services.report((id(self), kind), problem)
 
     def _describe(self) -> Entered:
         job, is_candidate = self._job, self._is_eligible and not self._declined
@@ -260,7 +258,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
     async def _read_time(self) -> int:
         """Return the time, and note whether this owner has stood still for long enough to have a rival."""
         settings = self._cluster.settings
-        calls, find_peers = self._member.calls, self._singleton.find_peers
+        calls, find_peers = self._services.calls, self._singleton.find_peers
         now = await self._schedules.clock.read(calls, find_peers, settings.probe_timeout)
         before, self._stepped_at = self._stepped_at, clock()
         if self._stepped_at - before > LONGEST_SLEEP + embargo_time(settings):
@@ -350,8 +348,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
 
     async def _watch(self) -> None:
         """Follow the record, also while another member owns the schedule."""
-        client = self._cluster.lease_client
-        while not client.closed:
+        while not self._services.closed:
             # a damaged record, a limit or a failing `where`: the singleton meets these too, and reports them
             with suppress(Exception):
                 self._is_eligible = self._singleton.is_eligible()
@@ -393,7 +390,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             return
         self._reported = other
         reason = f"{endpoint} runs {theirs.job} ({theirs.rule}), and this member has {mine[0]} ({mine[1]})"
-        self._member.count("schedule_conflicts")
+        self._services.count("schedule_conflicts")
         log.report(
             WARNING, "members differ in a schedule, and only one job runs", schedule=self._name, reason=reason
         )
@@ -409,13 +406,13 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
             self._report_missed([Missed(1, mine.tick, "the lease ended before the job started")])
 
     def _read(self) -> tuple[Value | None, Progress | None]:
-        value = read_value(self._cluster.view, self._key)
+        value = self._cluster.view.agreed_values.get(self._key)
         return value, None if value is None else Progress.decode(value.data)
 
     async def _store(self, value: Value | None, record: Progress, missed: list[Missed] | None = None) -> bool:
         """Replace the record. The member whose write gives up ticks reports them."""
         try:
-            if await compare_and_set(self._cluster, self._key, value, record.encode()) is None:
+            if await self._services.compare_and_set(self._key, value, record.encode()) is None:
                 return False
         except asyncio.CancelledError:
             self._report_missed(missed or [])  # the write may still be stored: better twice than never
@@ -425,7 +422,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
 
     def _report_missed(self, missed: list[Missed]) -> None:
         for count, tick, reason in missed:
-            self._member.count("ticks_missed", count)
+            self._services.count("ticks_missed", count)
             first = to_datetime(tick, self._zone).isoformat()
             log.report(
                 WARNING, "ticks were missed", schedule=self._name, count=count, first=first, reason=reason
@@ -435,7 +432,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         return (owner := self.owner()) is not None and owner.endpoint == self._cluster.endpoint
 
     async def _ask(self, members: list[Endpoint]) -> dict[Endpoint, Entered]:
-        calls, seconds = self._member.calls, 3 * self._cluster.settings.probe_timeout
+        calls, seconds = self._services.calls, 3 * self._cluster.settings.probe_timeout
         answers = await peers.ask(calls, members, [self._name], seconds)
         return {at: one.schedules[self._name] for at, one in answers.items() if self._name in one.schedules}
 
@@ -443,19 +440,10 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
 class _Schedules:
     """The schedules that one member has entered, and their clock."""
 
-    _by_member: WeakKeyDictionary[LeaseClient, _Schedules] = WeakKeyDictionary()  # noqa: RUF012 - a registry
-
-    def __init__(self) -> None:
+    def __init__(self, services: Services) -> None:
         self._blocks: dict[str, list[schedule]] = {}
         self.clock = CheckedClock(lambda: read_clock())  # tests replace the function
-
-    @classmethod
-    def of(cls, client: LeaseClient) -> _Schedules:
-        created = cls()
-        found = cls._by_member.setdefault(client, created)
-        if found is created:
-            client.member.call(lambda: peers.serve(client.member.calls, created._answer))
-        return found
+        services.call(lambda: peers.serve(services.calls, self._answer))
 
     def add(self, block: schedule) -> None:
         self._blocks[block._name] = [*self._blocks.get(block._name, ()), block]

@@ -12,9 +12,9 @@ from logging import ERROR, WARNING
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
 
+from rapid.concurrency.tasks import is_own_end
 from rapid.errors import LeaseLost, SettingsError
 from rapid.log import log
-from rapid.runtime.contained import is_own_end
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.lease import current
 from rapid.ticks.rules import to_datetime
@@ -23,7 +23,7 @@ from rapid.work.guard import create_guarded_task
 from rapid.work.on_thread import OnThread
 
 if TYPE_CHECKING:
-    from rapid.cluster import Cluster
+    from rapid.runtime.services import Services
 
 Job = Callable[[datetime, FencingToken], Awaitable[object]]
 
@@ -35,9 +35,9 @@ class ScheduledJob:
     """Runs the ticks of one schedule on this member, and reports how each ends."""
 
     def __init__(
-        self, cluster: Cluster, schedule: str, job: Job, zone: tzinfo, timeout: float | None
+        self, services: Services, schedule: str, job: Job, zone: tzinfo, timeout: float | None
     ) -> None:
-        self._cluster = cluster
+        self._services = services
         self._schedule = schedule
         self._job = job
         self._zone = zone
@@ -139,7 +139,7 @@ class ScheduledJob:
         log.report(ERROR, "a tick failed", schedule=self._schedule, tick=self._format(tick), exc_info=error)
 
     def _count(self, what: str) -> None:
-        self._cluster.lease_client.member.count(what)
+        self._services.count(what)
 
     def _format(self, tick: int) -> str:
         return to_datetime(tick, self._zone).isoformat()

@@ -15,7 +15,7 @@ class ScheduleSingleton(singleton):
 
     def find_peers(self) -> list[Endpoint]:
         """Return the other members that have entered the block."""
-        me = self._cluster.lease_client.member.endpoint
+        me = self._services.endpoint
         members = self._cluster.view.offering("singleton", self._job.name).members
         return [member.endpoint for member in members if member.endpoint != me]
 
@@ -23,7 +23,7 @@ class ScheduleSingleton(singleton):
         """Return whether ``role`` and ``where`` allow this member to own the schedule."""
         if self._role is None and self._where is None:
             return True
-        me = self._cluster.view.member(self._cluster.lease_client.member.endpoint)
+        me = self._cluster.view.member(self._services.endpoint)
         if me is None or self._role not in (None, me.metadata.get("role")):
             return False
         return self._where is None or bool(self._where(me))

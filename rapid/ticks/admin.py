@@ -7,11 +7,10 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from difflib import get_close_matches
 from logging import INFO
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from rapid.errors import SettingsError
 from rapid.log import log
-from rapid.runtime.services.agreed_values import ValueSource, compare_and_set, read_value
 from rapid.runtime.services.clock import wall_clock_ns
 from rapid.ticks.peers import CLOCK_TOLERANCE, Entered, ask
 from rapid.ticks.record import PREFIX, VERSION, Progress, find_era
@@ -21,21 +20,14 @@ from rapid.ticks.status import ScheduleStatus
 if TYPE_CHECKING:
     from rapid.overlay.agreed_values import Value
     from rapid.overlay.member import Endpoint
-    from rapid.runtime.services.lease_client import LeaseClient
+    from rapid.runtime.services import Services
 
 _UNREADABLE = (ValueError, TypeError, AttributeError, OverflowError)
 
 
-class Host(ValueSource, Protocol):
-    """The part of a :class:`rapid.Cluster` that these functions need."""
-
-    @property
-    def lease_client(self) -> LeaseClient: ...
-
-
-async def list_schedules(cluster: Host, seconds: float) -> tuple[ScheduleStatus, ...]:
+async def list_schedules(services: Services, seconds: float) -> tuple[ScheduleStatus, ...]:
     """Return the status of each record, with the answers that the members give in time."""
-    view = cluster.view
+    view = services.require_view()
     offered = [
         (endpoint, offer.name)
         for endpoint, offers in view.offers.items()
@@ -44,48 +36,52 @@ async def list_schedules(cluster: Host, seconds: float) -> tuple[ScheduleStatus,
     ]
     members, counts = dict(offered), Counter(name for _, name in dict.fromkeys(offered))
     entered: dict[str, dict[Endpoint, Entered]] = {}
-    for endpoint, answer in (await ask(cluster.lease_client.member.calls, members, None, seconds)).items():
+    for endpoint, answer in (await ask(services.calls, members, None, seconds)).items():
         for name, theirs in answer.schedules.items():
             entered.setdefault(PREFIX + name, {})[endpoint] = theirs
-    now = _read_clock(cluster)
-    records = (value for value in cluster.view._values if value.name.startswith(PREFIX))
+    now = _read_clock(services)
+    records = _list_records(services)
     return tuple(_describe(value, now, counts[value.name], entered.get(value.name, {})) for value in records)
 
 
-async def reset_schedule(cluster: Host, name: str) -> None:
+async def reset_schedule(services: Services, name: str) -> None:
     """Replace a record by one without a past, from which the schedule continues with its next tick."""
 
     def create(value: Value) -> bytes:
-        now = _read_clock(cluster)
+        now = _read_clock(services)
         try:
             position = Progress.decode(value.data).position
         except _UNREADABLE:
             position = now
         if now < position <= now + CLOCK_TOLERANCE:
             now = position  # the owner's clock is a little ahead, and has started that tick
-        return Progress(now, version=VERSION, era=find_era(cluster.view), since=now).encode()
+        return Progress(now, version=VERSION, era=find_era(services.require_view()), since=now).encode()
 
-    await _replace(cluster, name, create)
+    await _replace(services, name, create)
     log.report(INFO, "a schedule was reset", schedule=name)
 
 
-async def delete_schedule(cluster: Host, name: str) -> None:
+async def delete_schedule(services: Services, name: str) -> None:
     """Remove a record, which frees its place."""
-    await _replace(cluster, name, lambda value: None)
+    await _replace(services, name, lambda value: None)
     log.report(INFO, "a schedule was deleted", schedule=name)
 
 
-async def _replace(cluster: Host, name: str, create: Callable[[Value], bytes | None]) -> None:
+async def _replace(services: Services, name: str, create: Callable[[Value], bytes | None]) -> None:
     if not isinstance(name, str):
         raise SettingsError("name", f"{name!r:.120} is not a str")
-    if (value := read_value(cluster.view, PREFIX + name)) is None:
-        known = [one.name.removeprefix(PREFIX) for one in cluster.view._values if one.name.startswith(PREFIX)]
+    if (value := services.require_view().agreed_values.get(PREFIX + name)) is None:
+        known = [one.name.removeprefix(PREFIX) for one in _list_records(services)]
         close = get_close_matches(name[:200].removeprefix(PREFIX), known, 1)
         advice = f"did you mean {close[0]!r}?" if close else "list them with 'rapid schedules'"
         raise SettingsError("name", f"the cluster has no schedule {name!r:.120}; {advice}")
     # a tick may come first
-    while value is not None and await compare_and_set(cluster, value.name, value, create(value)) is None:
-        value = read_value(cluster.view, value.name)
+    while value is not None and await services.compare_and_set(value.name, value, create(value)) is None:
+        value = services.require_view().agreed_values.get(value.name)
+
+
+def _list_records(services: Services) -> list[Value]:
+    return [value for value in services.require_view().agreed_values if value.name.startswith(PREFIX)]
 
 
 def _describe(value: Value, now: int, members: int, entered: dict[Endpoint, Entered]) -> ScheduleStatus:
@@ -116,8 +112,8 @@ def _describe(value: Value, now: int, members: int, entered: dict[Endpoint, Ente
     )
 
 
-def _read_clock(cluster: Host) -> int:
-    with cluster.lease_client.member.environment.entered():
+def _read_clock(services: Services) -> int:
+    with services.environment.entered():
         return wall_clock_ns() // 1000
 
 

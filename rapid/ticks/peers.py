@@ -19,7 +19,7 @@ from rapid.ticks.rules import SECOND
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
-    from rapid.transport.calls import Calls
+    from rapid.runtime.services.calls import Calls
 
 SERVICE = "schedules"
 CLOCK_TOLERANCE = 5 * SECOND

@@ -7,7 +7,6 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from rapid.overlay.agreed_values import GAPS, NAMES_LIMIT
-from rapid.runtime.services.agreed_values import read_value
 from rapid.ticks.rules import SECOND, Ticks, read_rule
 from rapid.views.view import View
 
@@ -118,14 +117,14 @@ def find_missed(record: Progress, ticks: Ticks | None, until: int, reason: str) 
 
 def find_era(view: View) -> str:
     """Return a text that changes whenever another cluster may have run ticks (docs/ownership.md)."""
-    gaps = read_value(view, GAPS)
+    gaps = view.agreed_values.get(GAPS)
     return f"{view.cluster_id}/{0 if gaps is None else gaps.revision}"
 
 
 def may_be_outdated(record: Progress, view: View) -> bool:
     """Return whether another cluster may have started ticks that the record does not show."""
-    if read_value(view, GAPS) is None:
-        if len(view._values) >= NAMES_LIMIT:
+    if view.agreed_values.get(GAPS) is None:
+        if len(view.agreed_values) >= NAMES_LIMIT:
             return True  # a gap would have found no room
         if not record.era:
             return False

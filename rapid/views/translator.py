@@ -114,5 +114,5 @@ def view_of(configuration: Configuration) -> View:
         concatenate(configuration.summarise(_unmark_all)),
         offers=offers,
         follows_offers=configuration.level >= LEVEL_0_2,
-        _values=configuration.values,
+        agreed_values=configuration.values,
     )

@@ -26,15 +26,8 @@ RESULTS_KEPT = 16
 """Leaders, and rings, that one view keeps, each for other arguments."""
 CHANGES_SHOWN = 6
 """How many joins, removals and updates the text of a change names. Of the others it gives the number."""
-
-
-@dataclass(frozen=True, slots=True)
-class _Work:
-    """The part of a view that the work layer reads."""
-
-    offers: Mapping[Endpoint, tuple[Offer, ...]]
-    follows_offers: bool
-    values: AgreedValues
+_PICKLED = {"offers": "offers", "follows_offers": "follows_offers", "_values": "agreed_values"}
+"""The keyword arguments of a view, by the keys that they have in the pickles of releases."""
 
 
 @dataclass(frozen=True, init=False)
@@ -61,7 +54,7 @@ class View:
         _: KW_ONLY
         offers: InitVar[Any]
         follows_offers: InitVar[Any]
-        _values: InitVar[Any]
+        agreed_values: InitVar[Any]
 
     def __init__(
         self,
@@ -72,36 +65,49 @@ class View:
         *,
         offers: Mapping[Endpoint, tuple[Offer, ...]] | None = None,
         follows_offers: bool = False,
-        _values: AgreedValues = NO_VALUES,
+        agreed_values: AgreedValues = NO_VALUES,
     ) -> None:
-        work = _Work({} if offers is None else offers, follows_offers, _values)
-        vars(self).update(cluster_id=cluster_id, version=version, digest=digest, members=members, _work=work)
-        self._work: _Work
+        assign = partial(object.__setattr__, self)  # as the constructor of any frozen dataclass does
+        assign("cluster_id", cluster_id)
+        assign("version", version)
+        assign("digest", digest)
+        assign("members", members)
+        assign("_offers", {} if offers is None else offers)
+        assign("_follows_offers", follows_offers)
+        assign("_agreed_values", agreed_values)
+        self._offers: Mapping[Endpoint, tuple[Offer, ...]]
+        self._follows_offers: bool
+        self._agreed_values: AgreedValues
 
     @property
     def offers(self) -> Mapping[Endpoint, tuple[Offer, ...]]:
         """The blocks of exclusive work that members have entered, each with its ``kind`` and ``name``."""
-        return self._work.offers
+        return self._offers
 
     @property
     def follows_offers(self) -> bool:
         """Whether items go only to members that offer their block. False while 0.1.0 is a member."""
-        return self._work.follows_offers
+        return self._follows_offers
 
     @property
-    def _values(self) -> AgreedValues:
-        return self._work.values
+    def agreed_values(self) -> AgreedValues:
+        """The records that the members agree on, such as a schedule's last tick, each with its ``name``.
+
+        Only the library writes them, and their contents may differ between releases.
+        """
+        return self._agreed_values
 
     def __getstate__(self) -> dict[str, object]:
         # the arguments of the constructor, without the cached properties
-        names = [one.name for one in fields(self)] + ["offers", "follows_offers", "_values"]
-        return {name: getattr(self, name) for name in names}
+        state = {one.name: getattr(self, one.name) for one in fields(self)}
+        return state | {key: getattr(self, name) for key, name in _PICKLED.items()}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        work = {name: state[name] for name in ("offers", "follows_offers", "_values") if name in state}
-        View.__init__(self, state["cluster_id"], state["version"], state["digest"], state["members"], **work)
-        # the fields of a subclass
-        vars(self).update({name: value for name, value in state.items() if name not in work})
+        given = {name: state[key] for key, name in _PICKLED.items() if key in state}
+        View.__init__(self, state["cluster_id"], state["version"], state["digest"], state["members"], **given)
+        for name, value in state.items():
+            if name not in _PICKLED:  # a subclass has more fields
+                object.__setattr__(self, name, value)
 
     def __repr__(self) -> str:
         leader = self.leader()

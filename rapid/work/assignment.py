@@ -10,7 +10,7 @@ from typing import Generic
 from xxhash import xxh3_64_hexdigest, xxh32_intdigest
 
 from rapid.overlay.member import Endpoint, Member
-from rapid.protocol.lease.offers import Offer, select_offers
+from rapid.runtime.services.lease_rules import Offer, select_offers
 from rapid.views.hashing import HashRing, Key, RingKey, encode_key, require_ring
 from rapid.views.view import View
 

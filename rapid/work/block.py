@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from math import inf
 from types import TracebackType
-from typing import TYPE_CHECKING, Generic, Protocol, Self
+from typing import TYPE_CHECKING, Generic, Self
 
 from rapid.arguments import require_timeout
 from rapid.errors import SettingsError, StateError
-from rapid.protocol.lease.offers import Offer
+from rapid.runtime.services import services_of
+from rapid.runtime.services.lease_rules import Offer
 from rapid.views.hashing import Key
 from rapid.work.assignment import Assignment, Table, fingerprint
 from rapid.work.calls import call_owner, call_service, check_bytes
@@ -18,26 +19,15 @@ from rapid.work.steps import unguarded
 from rapid.work.supervisor import Supervisor
 
 if TYPE_CHECKING:
+    from rapid.cluster import Cluster
     from rapid.overlay.member import Member
-    from rapid.runtime.services.lease_client import LeaseClient
-    from rapid.settings import Settings
+    from rapid.runtime.services import Services
     from rapid.views.view import View
     from rapid.work.job import Job
     from rapid.work.placed_changes import Place
 
 
-class Host(Protocol):
-    """The part of a :class:`rapid.Cluster` that a block needs."""
-
-    @property
-    def view(self) -> View: ...
-    @property
-    def settings(self) -> Settings: ...
-    @property
-    def lease_client(self) -> LeaseClient: ...
-
-
-def read_lease(cluster: Host) -> float:
+def read_lease(cluster: Cluster) -> float:
     """Return a member's ``settings.lease``; raise SettingsError for anything that cannot run a block."""
     if type(cluster).__module__.startswith("rapid.simulation"):
         raise SettingsError(
@@ -45,19 +35,15 @@ def read_lease(cluster: Host) -> float:
             "the simulator runs only the protocol, not shards or singletons; test them with "
             "rapid.testing.VirtualNetwork",
         )
-    if not hasattr(type(cluster), "lease_client"):
-        raise SettingsError(
-            "cluster",
-            f"{cluster!r} is not a rapid.Cluster; for threads use the blocks of rapid.blocking",
-        )
-    return cluster.settings.lease
+    return services_of(cluster).settings.lease
 
 
 class Block(Generic[Key]):
     """An asynchronous block that runs a job on the items that the views give to this member."""
 
-    def __init__(self, cluster: Host, job: Job[Key], assignment: Assignment[Key] | Place[Key]) -> None:
+    def __init__(self, cluster: Cluster, job: Job[Key], assignment: Assignment[Key] | Place[Key]) -> None:
         self._cluster = cluster
+        self._services = services_of(cluster)
         self._job = job
         self._assignment = assignment
         self._service = call_service(job.kind, job.name)
@@ -66,10 +52,11 @@ class Block(Generic[Key]):
     async def __aenter__(self) -> Self:
         if self._supervisor is not None:
             raise StateError("this block can be entered once; make a new one")
-        client = self._cluster.lease_client
-        offer = self._create_offer(client)
-        with client.member.environment.entered(), unguarded():
-            supervisor = Supervisor(client, self._job, self._assignment, offer)
+        services = self._services
+        services.require_view()
+        offer = self._create_offer(services)
+        with services.environment.entered(), unguarded():
+            supervisor = Supervisor(services, self._job, self._assignment, offer)
             supervisor.enter()
         self._supervisor = supervisor
         return self
@@ -81,7 +68,7 @@ class Block(Generic[Key]):
         assert self._supervisor is not None, "it was entered"
         await self._supervisor.exit(error)
 
-    def _create_offer(self, client: LeaseClient) -> Offer | None:
+    def _create_offer(self, services: Services) -> Offer | None:
         job, assignment = self._job, self._assignment
         if not (job.exclusive and job.works):
             return None
@@ -89,9 +76,9 @@ class Block(Generic[Key]):
         if isinstance(assignment, Assignment) and job.kind == "shards":
             items, rule = fingerprint(tuple(assignment.items)), assignment.rule
         offer = Offer(
-            job.kind, job.name, float(client.settings.lease), items, rule, job.handoff, job.stateful
+            job.kind, job.name, float(services.settings.lease), items, rule, job.handoff, job.stateful
         )
-        for other in client.find_blocks(job.kind, job.name).values():
+        for other in services.lease.find_blocks(job.kind, job.name).values():
             if offer.stateful or other.stateful or rule != other.rule:
                 raise StateError(f"this member already runs {job}; give each block its own name")
         return offer

@@ -16,7 +16,7 @@ from rapid.work.reporter import explain_no_owner
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint, Member
-    from rapid.transport.calls.frames import Payload
+    from rapid.runtime.services.calls import Payload
     from rapid.work.state import BlockState
 
 SIZE_LIMIT = 64 * 1024 * 1024
@@ -82,10 +82,10 @@ async def call_owner(
     seconds: float,
 ) -> bytes:
     """Send a request to the owner of an item, and again only while it has certainly not run."""
-    client, name, nesting = block.client, item_id(item), find_origin.get()
+    services, name, nesting = block.services, item_id(item), find_origin.get()
     deadline, pause, left = clock() + seconds, FIRST_PAUSE, seconds
     while True:
-        view, owner, origin = client.view, find_owner(item), None if nesting is None else nesting()
+        view, owner, origin = services.view, find_owner(item), None if nesting is None else nesting()
         assert view is not None, "a block is entered after the start"
         if item in block.removed and block.view is not None and block.view.version >= view.version:
             raise UnknownItem(f"{item!r} is no longer a shard of {block.job}, so the call was not executed")
@@ -102,12 +102,12 @@ async def call_owner(
             outcome = served if isinstance(served, bytes) else outcome
         if isinstance(outcome, bytes):
             return outcome
-        if client.view is view and not client.closed:
+        if services.view is view and not services.closed:
             await block.changed.wait(min(pause, deadline - clock()))
             pause = min(2 * pause, LONGEST_PAUSE)
         left = deadline - clock()
-        if client.closed or left < LAST_CHANCE:
-            raise _explain(block, item, "this member is closed" if client.closed else outcome)
+        if services.closed or left < LAST_CHANCE:
+            raise _explain(block, item, "this member is closed" if services.closed else outcome)
 
 
 async def _send(
@@ -116,7 +116,7 @@ async def _send(
     """Return the handler's response, or the reason why it has not run."""
     timeout = None if deadline == inf else deadline - clock()
     try:
-        response = await block.member.calls.request_uncopied(to, service, request.encode(), timeout)
+        response = await block.services.calls.request_uncopied(to, service, request.encode(), timeout)
     except Overloaded:
         raise
     except NotExecuted as error:
@@ -130,7 +130,7 @@ async def _send(
 
 def _find_former_owners(block: BlockState[Key], item: Key, owner: Member | None) -> list[Endpoint]:
     """Return the members that may still drain an item."""
-    view, job = block.client.view, block.job
+    view, job = block.services.view, block.job
     assert view is not None, "a block is entered after the start"
     known = [table.get(item) for table in (block.table, *block.earlier_tables)]
     # a block that was entered during the move has no earlier table
@@ -143,11 +143,11 @@ def _find_former_owners(block: BlockState[Key], item: Key, owner: Member | None)
 
 def _explain(block: BlockState[Key], item: Key, reason: str) -> NotExecuted:
     """Return the error of a call that has never run. Without a reason, the item had no owner."""
-    view, message = block.client.view, f"the call to {item!r} of {block.job} was not executed"
+    view, message = block.services.view, f"the call to {item!r} of {block.job} was not executed"
     assert view is not None, "a block is entered after the start"
     if not reason and block.table and item not in block.table:
         return UnknownItem(f"{message}: the placing function does not return it")
-    return NotExecuted(block.client.explain(f"{message}: {reason or explain_no_owner(block.job, view)}"))
+    return NotExecuted(block.services.explain(f"{message}: {reason or explain_no_owner(block.job, view)}"))
 
 
 def copy_from(data: Payload, start: int) -> bytes:

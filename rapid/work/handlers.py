@@ -14,7 +14,7 @@ from rapid.work.origin import Origin
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
-    from rapid.transport.calls.frames import Payload
+    from rapid.runtime.services.calls import Payload
     from rapid.work.reporter import Reporter
     from rapid.work.state import BlockState
     from rapid.work.term import Term
@@ -50,7 +50,7 @@ class Handlers(Generic[Key]):
         job = self._block.job
         if job.handle is None:
             return lambda: None
-        return self._block.member.calls.serve_uncopied(call_service(job.kind, job.name), self._answer)
+        return self._block.services.calls.serve_uncopied(call_service(job.kind, job.name), self._answer)
 
     async def _answer(self, sender: Endpoint, data: Payload) -> bytes:
         block, request = self._block, Request.decode(data)

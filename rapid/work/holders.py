@@ -52,7 +52,7 @@ class Holders:
     async def _ask(self, member: Member) -> None:
         block, job, lease = self._block, self._block.job, self._block.ownership.duration
         began = clock()
-        kept = await ask_kept_items(block.member.calls, member, job.kind, job.name, lease)
+        kept = await ask_kept_items(block.services.calls, member, job.kind, job.name, lease)
         if kept is not None:
             # the answer counts only for a view that this member has followed
             await block.ready.until(lambda: block.view and block.view.version >= kept.version, began + lease)

@@ -9,8 +9,8 @@ from typing import Generic
 from rapid.arguments import require_bool, require_callable, require_flag, require_number, require_whole
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError
-from rapid.protocol.lease.drift import at_least
 from rapid.runtime.services.environment import environment
+from rapid.runtime.services.lease_rules import at_least
 from rapid.views.hashing import Key
 from rapid.views.token import FencingToken
 

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, Generic, Self
 
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
-from rapid.runtime.feed import BUFFER, Changes
 from rapid.runtime.services.clock import clock
 from rapid.views.hashing import Key
 from rapid.views.view import Change, Evicted, OtherClusterFound, RejoinFailed, View, ViewChange, ViewGap
@@ -19,7 +18,11 @@ from rapid.work.job import Job, retry_pause
 from rapid.work.steps import start_task
 
 if TYPE_CHECKING:
+    from rapid import Changes
     from rapid.work.reporter import Reporter
+
+BUFFER = 1024
+"""The most views that wait for their placement: as many as :class:`rapid.Changes` keeps."""
 
 Place = Callable[[View], Awaitable[Mapping[Key, str | Endpoint | None]]]
 """Returns the member that has each item in a view, once it is known."""

@@ -9,7 +9,7 @@ from logging import ERROR, WARNING
 from typing import TYPE_CHECKING, Any
 
 from rapid.log import log
-from rapid.protocol.recovery.embargo import embargo_time
+from rapid.runtime.services.lease_rules import embargo_time
 from rapid.work.assignment import find_offers
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class Reporter:
     def __init__(self, block: BlockState[Any]) -> None:
         self._block = block
         self._name = str(block.job)
-        self._member = block.member
+        self._services = block.services
         self._interval = min(CHECK_INTERVAL, block.job.hung_after / 4)
         self._unanswered = 0
         """Checks in a row that the event loop has not answered. A stopped process counts none."""
@@ -49,14 +49,14 @@ class Reporter:
 
     def start(self) -> None:
         """Begin the periodic checks."""
-        self._member.call_later(self._interval, self._ping)
+        self._services.call_later(self._interval, self._ping)
 
     def stop(self) -> None:
         """End the periodic checks."""
         self._stopped = True
         self._report_flood()
         # on the library's thread, so that it follows a check that is under way
-        self._member.call(lambda: self._block.client.report_hang(self, None))
+        self._services.call(lambda: self._services.report_hang(self, None))
 
     # events
 
@@ -95,7 +95,7 @@ class Reporter:
 
     def declined(self, item: object, *, moves: bool) -> None:
         if moves:
-            self._member.count("work_moved")
+            self._services.count("work_moved")
             log.report(
                 WARNING,
                 "work keeps failing here and moves to another member",
@@ -111,17 +111,17 @@ class Reporter:
             )
 
     def handler_failed(self, item: object, error: Exception) -> None:
-        self._member.count("calls_failed")
+        self._services.count("calls_failed")
         self._report_limited(
             ERROR, "the handler of a call failed", block=self._name, item=str(item), exc_info=error
         )
 
     def placement_failed(self, version: int, error: Exception) -> None:
-        self._member.count("work_failures")
+        self._services.count("work_failures")
         log.report(ERROR, "a placement failed and is asked for again", version=version, exc_info=error)
 
     def placement_hung(self, version: int) -> None:
-        self._member.count("work_failures")
+        self._services.count("work_failures")
         log.report(
             WARNING,
             "the placement of an outdated view takes too long and is given up",
@@ -131,11 +131,11 @@ class Reporter:
         )
 
     def drain_failed(self, item: object, error: Exception) -> None:
-        self._member.count("work_failures")
+        self._services.count("work_failures")
         self._report_limited(ERROR, "a drain has failed", block=self._name, item=str(item), exc_info=error)
 
     def drain_cut(self, item: object, *, timed_out: bool) -> None:
-        self._member.count("drains_cut")
+        self._services.count("drains_cut")
         seconds = self._block.job.handoff_timeout
         reason = f"handoff_timeout is {seconds:g} s" if timed_out else "the lease has ended"
         self._report_limited(
@@ -143,8 +143,8 @@ class Reporter:
         )
 
     def save_failed(self, item: object, error: Exception) -> None:
-        self._member.count("work_failures")
-        self._member.count("handoffs_failed")
+        self._services.count("work_failures")
+        self._services.count("handoffs_failed")
         self._report_limited(
             ERROR,
             "save has failed, and the next owner gets no state",
@@ -154,20 +154,20 @@ class Reporter:
         )
 
     def state_lost(self, item: object, reason: str) -> None:
-        self._member.count("handoffs_failed")
+        self._services.count("handoffs_failed")
         # all items of a block usually share the reason, as when its last member stops
         if self._is_first(reason):
             log.report(WARNING, "state was not handed off", block=self._name, item=str(item), reason=reason)
 
     def lapsed(self) -> None:
-        self._member.count("lease_lapses")
+        self._services.count("lease_lapses")
         if self._is_first("lapsed"):
             log.warning("exclusive work is interrupted until its lease is renewed", block=self._name)
 
     def overran(self, item: object) -> None:
         job = self._block.job
         if job.exclusive:
-            self._member.count("exclusive_overruns")
+            self._services.count("exclusive_overruns")
             self._report_limited(
                 ERROR,
                 "exclusive work goes on after the lease has ended: another member may do the same",
@@ -185,7 +185,7 @@ class Reporter:
             )
 
     def strayed(self, item: object, task: asyncio.Task[Any], created_at: str) -> None:
-        self._member.count("exclusive_stray_tasks")
+        self._services.count("exclusive_stray_tasks")
         if not self._strayed:
             self._strayed = True
             report_stray(self._name, item, task, created_at)
@@ -221,7 +221,7 @@ class Reporter:
             return
         self._unanswered += 1
         if not block.hung and (self._unanswered - 1) * self._interval >= block.job.hung_after:
-            self._member.count("event_loop_hangs")
+            self._services.count("event_loop_hangs")
             log.report(
                 ERROR,
                 "the event loop of a block does not respond: its work stands still",
@@ -230,10 +230,10 @@ class Reporter:
                 move_when_hung=block.job.move_when_hung,
             )
             self._set_hung(True)
-        self._member.call_later(self._interval, self._ping)
+        self._services.call_later(self._interval, self._ping)
 
     def _answer(self) -> None:
-        self._member.call(self._on_answer)
+        self._services.call(self._on_answer)
         self._report_flood()
         if not self._stopped and self._block.job.exclusive:
             self._check()
@@ -247,7 +247,7 @@ class Reporter:
     def _set_hung(self, hung: bool) -> None:
         block = self._block
         block.hung = hung
-        block.client.report_hang(self, f"the event loop of {block.job} does not respond" if hung else None)
+        block.services.report_hang(self, f"the event loop of {block.job} does not respond" if hung else None)
         if block.job.move_when_hung:
             block.announce()
 
@@ -256,9 +256,9 @@ class Reporter:
     def _check(self) -> None:
         """Warn once of each problem that lasts."""
         block = self._block
-        grace = LEASE_GRACE + embargo_time(block.client.settings) / CHECK_INTERVAL
+        grace = LEASE_GRACE + embargo_time(block.services.settings) / CHECK_INTERVAL
         if self._lasts("lease", bool(block.owned) and not block.has_lease and not block.paused, grace):
-            reason = block.client.explain(
+            reason = block.services.explain(
                 "this member has no lease",
                 "no majority answers, another cluster outranks this one, or members of an older release have "
                 "another settings.lease",

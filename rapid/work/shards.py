@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from xxhash import xxh3_64_intdigest
 
 from rapid.arguments import require_bool, require_callable, require_whole
+from rapid.cluster import Cluster
 from rapid.durations import Duration, to_seconds
 from rapid.errors import PlacementError, SettingsError
 from rapid.overlay.member import Member
@@ -14,7 +15,7 @@ from rapid.views.hashing import HashRing, Key, RingKey, checked_keys, encode_key
 from rapid.views.token import FencingToken
 from rapid.views.view import View
 from rapid.work.assignment import Assignment, ByRing, fingerprint, sort_items
-from rapid.work.block import Block, Host, read_lease
+from rapid.work.block import Block, read_lease
 from rapid.work.job import SUCCESSOR_GRACE, Job, choose_handoff_timeout
 from rapid.work.placed_changes import Place
 
@@ -87,7 +88,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
 
     def __init__(
         self,
-        cluster: Host,
+        cluster: Cluster,
         names: Iterable[Key] | int | Place[Key],
         run: Callable[[Key, FencingToken], Awaitable[object]] | None = None,
         *,

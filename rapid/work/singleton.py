@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import Any
 
 from rapid.arguments import require_callable
+from rapid.cluster import Cluster
 from rapid.durations import Duration, to_seconds
 from rapid.errors import StateError
 from rapid.overlay.member import Member
@@ -14,7 +15,7 @@ from rapid.views.hashing import Where
 from rapid.views.token import FencingToken
 from rapid.views.view import View
 from rapid.work.assignment import Assignment, Table
-from rapid.work.block import Block, Host, read_lease
+from rapid.work.block import Block, read_lease
 from rapid.work.job import Job, choose_handoff_timeout
 from rapid.work.thread_calls import ThreadCalls
 
@@ -102,7 +103,7 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
 
     def __init__(
         self,
-        cluster: Host,
+        cluster: Cluster,
         run: Callable[[FencingToken], Awaitable[object]] | None = None,
         *,
         role: str | None = None,

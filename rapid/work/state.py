@@ -12,16 +12,16 @@ from math import inf
 from typing import TYPE_CHECKING, Generic
 
 from rapid.overlay.member import Member
-from rapid.protocol.lease.ownership import Loss, Ownership
+from rapid.runtime.services.lease_rules import Loss, Ownership
 from rapid.views.hashing import Key
 from rapid.work.assignment import Table, find_offers, item_hash, item_id
 from rapid.work.wakeup import Wakeup
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
-    from rapid.protocol.lease.offers import Offer
-    from rapid.protocol.outputs import LeaseRenewed
-    from rapid.runtime.services.lease_client import Block, LeaseClient, Version
+    from rapid.runtime.services import Services
+    from rapid.runtime.services.lease_client import Block, Version
+    from rapid.runtime.services.lease_rules import LeaseRenewed, Offer
     from rapid.views.token import FencingToken
     from rapid.views.view import View
     from rapid.work.job import Job
@@ -43,19 +43,18 @@ class BlockState(Generic[Key]):
     exclusive gives it an endless lease on each view.
 
     Args:
-        client: The member.
-        holder: The block, as the client knows it.
+        services: The member.
+        holder: The block, as the member's lease knows it.
         job: The functions and options of the block.
         offer: What the block announces; None for a block that takes no items or needs no lease.
     """
 
-    def __init__(self, client: LeaseClient, holder: Block, job: Job[Key], offer: Offer | None) -> None:
-        self.client = client
+    def __init__(self, services: Services, holder: Block, job: Job[Key], offer: Offer | None) -> None:
+        self.services = services
+        self.client = services.lease
         self.job = job
         self.offer = offer
-        self.member = client.member
-        """For calls, counters and the block's identity. ``client`` is for the lease and the offers."""
-        self.clock = self.member.environment.clock
+        self.clock = self.services.environment.clock
         self.loop = asyncio.get_running_loop()
         self.context = contextvars.copy_context()
         self.view: View | None = None
@@ -74,10 +73,10 @@ class BlockState(Generic[Key]):
         self.stopped = False
         """Whether the block takes no more items."""
         self.hung = False
+        """Whether the event loop does not respond."""
         self.job_hangs = False
         """Whether the job of a schedule does not end. The member stays ready."""
-        """Whether the event loop does not respond."""
-        self.margin = END_BEFORE * client.settings.lease
+        self.margin = END_BEFORE * services.settings.lease
         """Seconds before the end of the lease at which functions are cancelled."""
         self.changed = Wakeup()
         """Fires after each view and each renewal."""
@@ -85,7 +84,7 @@ class BlockState(Generic[Key]):
         """Fires after each view, and when a term takes calls."""
         self.lock = threading.RLock()
         """Guards the ownership, which gets renewals on the library's thread and is read on any thread."""
-        self.ownership: Ownership[Key] = Ownership(client.settings.lease, client.inherited)
+        self.ownership: Ownership[Key] = Ownership(services.settings.lease, self.client.inherited)
         self._holder = holder
         self._renewal: LeaseRenewed | None = None
         self._granted = 0.0
@@ -106,9 +105,9 @@ class BlockState(Generic[Key]):
         self, view: View, table: Table[Key], lose: Callable[[list[Key], Loss], None], *, skipped: bool
     ) -> None:
         """Take a view and its table. ``lose`` gets the lost items before any thread can see a later lease."""
-        job, endpoint = self.job, self.member.endpoint
+        job, endpoint = self.job, self.services.endpoint
         me = view.member(endpoint)
-        works = job.works and not self.stopped and me is not None and me.node_id == self.member.node_id
+        works = job.works and not self.stopped and me is not None and me.node_id == self.services.node_id
         items = [item for item, owner in table.items() if owner == endpoint] if works else []
         handoffs = self._find_handoffs(view)
         self._granted = 0.0 if me is None else min(job.handoff, handoffs.get(_process(me), 0.0))
@@ -201,7 +200,7 @@ class BlockState(Generic[Key]):
     @property
     def is_cut_off(self) -> bool:
         """Whether this member expects neither views nor leases."""
-        return self.view is None or self.paused or self.client.closed
+        return self.view is None or self.paused or self.services.closed
 
     # the offer
 

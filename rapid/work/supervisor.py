@@ -13,10 +13,9 @@ from typing import TYPE_CHECKING, Any, Generic
 from rapid.concurrency.futures import uncancellable_future
 from rapid.errors import MetadataError
 from rapid.log import log
-from rapid.protocol.lease.offers import Offer
-from rapid.protocol.lease.ownership import GOES_ON, Loss
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.kept_items import Kept
+from rapid.runtime.services.lease_rules import GOES_ON, Loss, Offer
 from rapid.views.hashing import Key
 from rapid.views.view import (
     Evicted,
@@ -41,10 +40,10 @@ from rapid.work.term import Term
 from rapid.work.transfer import Reply, Transfers
 
 if TYPE_CHECKING:
+    from rapid import Changes
     from rapid.overlay.member import Endpoint
-    from rapid.protocol.outputs import LeaseRenewed
-    from rapid.runtime.feed import Changes
-    from rapid.runtime.services.lease_client import LeaseClient
+    from rapid.runtime.services import Services
+    from rapid.runtime.services.lease_rules import LeaseRenewed
     from rapid.work.job import Job
 
 STARTS_AT_ONCE = 500
@@ -55,7 +54,7 @@ class Supervisor(Generic[Key]):
     """Runs one block from :meth:`enter` to :meth:`exit`, on the event loop that creates it.
 
     Args:
-        client: The member.
+        services: The member.
         job: The functions and options of the block.
         assignment: The owners of the items, or the function that places them.
         offer: What the block announces; None for a block that takes no items or needs no lease.
@@ -63,13 +62,13 @@ class Supervisor(Generic[Key]):
 
     def __init__(
         self,
-        client: LeaseClient,
+        services: Services,
         job: Job[Key],
         assignment: Assignment[Key] | Place[Key],
         offer: Offer | None,
     ) -> None:
-        self.state = state = BlockState(client, self, job, offer)
-        self._client = client
+        self.state = state = BlockState(services, self, job, offer)
+        self._client = services.lease
         self._job = job
         self._assignment = assignment
         self._reporter = Reporter(state)
@@ -98,11 +97,11 @@ class Supervisor(Generic[Key]):
         if self.offer is not None:
             intercept_steps(state.loop)  # now, so that the loop has been tried when the work begins
         handlers = Handlers(state, self._reporter, self._terms, self._last_ending)
-        self._services = [self._transfers.serve(), handlers.serve()]
-        self._changes: Changes | PlacedChanges[Key] = client.changes()
+        self._served = [self._transfers.serve(), handlers.serve()]
+        self._changes: Changes | PlacedChanges[Key] = state.services.changes(first=True)
         if not isinstance(assignment, Assignment):
             self._changes = PlacedChanges(self._changes, assignment, self._job, self._reporter)
-        client.register(self)
+        client.register_block(self)
         if self.offer is not None:
             client.acquire(self)
             state.announce().add_done_callback(self._check_announcement)
@@ -169,7 +168,7 @@ class Supervisor(Generic[Key]):
 
     def running(self) -> list[Term[Key]]:
         """Return the terms whose work runs, including those that are ending."""
-        if self.state.member.environment.is_dead:
+        if self.state.services.environment.is_dead:
             return []
         return [term for term in (*self._terms.copy().values(), *self._ending.copy()) if term.running]
 
@@ -380,7 +379,7 @@ class Supervisor(Generic[Key]):
 
     def _begin_retiring(self, hurry: bool = False) -> None:
         if not self._retiring.done():
-            settings = self._client.settings
+            settings = self.state.services.settings
             patient = self._job.save is not None or not hurry
             self._retiring.set_result(settings.leave_timeout if patient else settings.exit_timeout / 2)
 
@@ -446,7 +445,7 @@ class Supervisor(Generic[Key]):
         for task in (following, *self._helpers):
             task.cancel()
         self._holders.stop()
-        for stop_serving in self._services:
+        for stop_serving in self._served:
             stop_serving()
         self.state.lose_all(self._mark_lost)
         self._advance()
@@ -470,7 +469,7 @@ class Supervisor(Generic[Key]):
         if self.offer is not None:
             self._client.give_up(self, self.state.last_owned)
         self._reporter.stop()
-        self._client.unregister(self)
+        self._client.unregister_block(self)
 
     def _set_retired(self) -> None:
         with self.state.lock:

@@ -9,8 +9,8 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic, Self
 
+from rapid.concurrency.tasks import is_own_end
 from rapid.errors import LeaseLost, StateError
-from rapid.runtime.contained import is_own_end
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.lease import Lease, current
 from rapid.views.hashing import Key
@@ -21,7 +21,7 @@ from rapid.work.steps import Result, Task, start_task
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
-    from rapid.protocol.lease.ownership import Loss
+    from rapid.runtime.services.lease_rules import Loss
     from rapid.views.token import FencingToken
     from rapid.views.view import View
     from rapid.work.reporter import Reporter
@@ -235,7 +235,7 @@ class Term(Generic[Key]):
             if failure is None:
                 return
             retry = block.job.retry
-            block.member.count("work_failures")
+            block.services.count("work_failures")
             if retry is None:
                 self._fail(failure)
                 return

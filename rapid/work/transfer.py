@@ -24,8 +24,7 @@ from rapid.work.calls import FIRST_PAUSE, HOLD, LONGEST_PAUSE, SIZE_LIMIT, copy_
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint, Member
-    from rapid.protocol.lease.offers import Offer
-    from rapid.protocol.lease.ownership import Loss
+    from rapid.runtime.services.lease_rules import Loss, Offer
     from rapid.views.view import View
     from rapid.work.state import BlockState
     from rapid.work.term import Term
@@ -82,7 +81,7 @@ class Transfers(Generic[Key]):
         if block.offer is not None and block.job.handoff:
             # a twin block that only drains has taken the service; both then rely on releases alone
             with suppress(StateError):
-                stop = block.member.calls.serve(_service(block.offer), self._receive)
+                stop = block.services.calls.serve(_service(block.offer), self._receive)
                 self._service = _service(block.offer)
                 return stop
         return lambda: None
@@ -113,7 +112,7 @@ class Transfers(Generic[Key]):
                 return f"{endpoint} takes no state for this block"
             match await self._deliver(term, owner, named, loss.limit):
                 case Reply.ACCEPTED:
-                    block.member.count("handoffs")
+                    block.services.count("handoffs")
                     return None
                 case _Failure.UNKNOWN:
                     return f"{endpoint} did not confirm it"
@@ -149,7 +148,7 @@ class Transfers(Generic[Key]):
 
     async def _wait_for_successor(self, view: View, loss: Loss, began: float) -> bool:
         """Wait for the next view, while one may still name an owner. Return whether it has come."""
-        job, me = self._block.job, self._block.member.endpoint
+        job, me = self._block.job, self._block.services.endpoint
         if view.offering(job.kind, job.name).members:
             return await self._wait_for_view(view, loss.limit)
         # a member with an inactive offer is ending the block too
@@ -180,7 +179,7 @@ class Transfers(Generic[Key]):
         return _Failure.UNKNOWN if unknown else Reply.NOT_YET
 
     async def _request(self, owner: Member, request: bytes, deadline: float) -> Reply | _Failure:
-        calls = self._block.member.calls
+        calls = self._block.services.calls
         assert self._service is not None, "only a block that receives items sends some"
         timeout = asyncio.timeout(None)
         try:

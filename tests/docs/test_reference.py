@@ -90,4 +90,5 @@ def test_pages_and_examples_import_only_what_is_public() -> None:
         for where, code in programs.items()
         if (found := sorted(name for name in imported(code) if not is_public(name)))
     }
-    assert private == {}
+    # the example for contributors; tests/test_architecture.py says what that one may import
+    assert private == {"examples/barrier.py": ["rapid.runtime.services.services_of"]}

@@ -99,7 +99,7 @@ def test_for_threads() -> None:
 
 async def test_after_a_fork() -> None:
     cluster = Cluster(ANY, settings=LOCAL)
-    cluster._pid = os.getpid() + 1  # as the child would see it
+    cluster._services._pid = os.getpid() + 1  # as the child would see it
     with pytest.raises(rapid.StateError, match="fork"):
         live(cluster)
 

@@ -121,7 +121,7 @@ async def the_next_grantor_does_not_know_a_joiner(stage, patch):
     stage.check()
     catch_up.set()
     for views, change in missed:
-        views.client.member.call(lambda views=views, change=change: follow(views, change))
+        views.services.call(lambda views=views, change=change: follow(views, change))
     await stage.finish(holder)
     await stage.granted(waiter)
 
@@ -291,10 +291,10 @@ async def the_next_grantor_does_not_know_that_a_block_is_back(stage, patch):
         await asyncio.sleep(2)
     await asyncio.sleep(12)  # the successor's lease on this view outlasts its wait
     slow.append(a.lease_client)
-    known = a.lease_client.configuration
+    known = a.lease_client._configuration
     stage.network.spawn(b, stage.app(b))
     await asyncio.sleep(1)
-    a.lease_client.configuration = known
+    a.lease_client._configuration = known
     stage.request(b)
     await asyncio.sleep(3)
     await stage.acquire(c)
@@ -404,7 +404,7 @@ def then(step):
 
 
 def keep_the_tenure(real):
-    return lambda self, view: view and view.member(self._client.member.endpoint) and real(self, view)
+    return lambda self, view: view and view.member(self._services.endpoint) and real(self, view)
 
 
 def answer_any_session(real):
@@ -418,7 +418,7 @@ def answer_any_session(real):
 
 
 def announce_nothing(self):
-    self._announced = self._client.offer(self._block, None)
+    self._announced = self._services.lease.offer(self._block, None)
 
 
 def forget_only_peers(real):

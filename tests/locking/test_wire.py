@@ -11,7 +11,7 @@ import rapid
 from rapid.errors import WireError
 from rapid.locking import claims
 from rapid.locking.wire import Listed, Poll, Report
-from rapid.runtime.services import relay
+from rapid.runtime.services import relay, services_of
 from rapid.testing import virtual
 from rapid.transport.calls.frames import NAME_LIMIT
 from tests.locking.stage import Stage
@@ -74,7 +74,7 @@ def test_numbers_are_bounded_and_further_fields_of_a_claim_are_ignored():
 async def test_malformed_requests_are_counted_without_a_traceback(network, caplog):
     stage = Stage(network)
     _, a, b = await stage.start(3)
-    calls = a.lease_client.member.calls
+    calls = services_of(a).calls
 
     def head(to, service="rapid.locks:", seconds=1.0):
         return json.dumps([to, service, seconds]).encode()
@@ -119,7 +119,7 @@ async def test_a_survey_gives_none_for_a_member_that_answers_rubbish(network):
         return answers[-1]
 
     async def pose(cluster):
-        cluster.lease_client.member.calls.serve("list:rapid.locks:odd", answer)
+        services_of(cluster).calls.serve("list:rapid.locks:odd", answer)
         async with rapid.singleton(
             cluster, lambda _: asyncio.sleep(0), name="rapid.locks:odd", exclusive=True
         ):

@@ -137,7 +137,7 @@ async def test_a_listener_that_enters_during_a_slow_leave_gets_the_farewell(netw
         script.publish(b"too early")
     with b.lease:
         await network.until(lambda: b.lease.valid)
-        b._require_member().depart()  # as at SIGTERM: the leave waits for the end of the lease
+        b._services.require_run().depart()  # as at SIGTERM: the leave waits for the end of the lease
         await asyncio.sleep(0.2)
         async with Listener(a) as late:
             assert a.view.size == 3

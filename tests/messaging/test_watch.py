@@ -7,6 +7,7 @@ import pytest
 
 import rapid
 from rapid.messaging import exchange, ledger, watch
+from rapid.runtime.services import services_of
 from rapid.testing import VirtualNetwork, virtual
 from tests.messaging.listeners import MISSED, Listener, listening
 from tests.messaging.test_worlds import World
@@ -113,7 +114,7 @@ async def test_idle_listeners_keep_connections_to_their_neighbours_only(network)
     _, listeners = await ring(network)
     network.block(listeners[0].cluster, 7)  # an alarm must end, too
     await asyncio.sleep(100)
-    assert max(one.cluster.lease_client.member.calls.outbound_streams for one in listeners) <= 3
+    assert max(services_of(one.cluster).calls.outbound_streams for one in listeners) <= 3
 
 
 @virtual

@@ -61,7 +61,7 @@ def test_a_pickled_view_keeps_its_offers_and_values(release):
     for each in (view, copy.deepcopy(view), dataclasses.replace(view, version=99)):
         assert each.follows_offers
         assert each.offering("shards").size == 1
-        assert [value.revision > 0 for value in each._values] == [True]
+        assert [value.revision > 0 for value in each.agreed_values] == [True]
     older = load("0.1.0", "View")
     assert older.offering("shards") == older
 
@@ -79,7 +79,7 @@ async def test_values_convert_to_json_while_blocks_run_and_values_are_stored():
     values = await collect_live_values()
     view = values["View"]
     assert view.offers
-    assert view._values
+    assert view.agreed_values
     assert list(dataclasses.asdict(view)) == list(PICKLES["0.1.0"]["View"]["value"])
     assert rapid.View(*(getattr(view, field.name) for field in dataclasses.fields(view))) == view
     for value in (view.token, *filter(dataclasses.is_dataclass, values.values())):

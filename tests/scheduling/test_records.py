@@ -9,7 +9,7 @@ import pytest
 
 import rapid
 from rapid.overlay import agreed_values
-from rapid.runtime.services.agreed_values import compare_and_set, read_value
+from rapid.runtime.services import services_of
 from rapid.testing import virtual
 from rapid.ticks import record as schedule_record
 from rapid.ticks.record import SPANS, Progress
@@ -50,7 +50,7 @@ async def test_another_spelling_of_the_rule_still_catches_up(network):
     runs = Runs(network, cron="0 0 * * *", max_lateness="12h")
     [member] = await network.start(1)
     async with runs.create(member):
-        await network.until(lambda: read_value(member.view, "schedule/job"))
+        await network.until(lambda: member.view.agreed_values.get("schedule/job"))
     set_time(network, member, 5, days=1)
     async with runs.create(member, cron="@daily  # at night", timezone="utc"):
         await runs.more(1, timeout=10)
@@ -210,11 +210,11 @@ async def test_a_record_of_0_2_0_continues_and_that_release_reads_the_next_one(n
     [member] = await network.start(1)
     last = (int(network.wall_clock().timestamp()) // 10 - 3) * 10
     old = {"tick": last * SECOND, "claim": "c0ffee", "unfinished": False}
-    await compare_and_set(member, "schedule/job", None, json.dumps(old).encode())
+    await services_of(member).compare_and_set("schedule/job", None, json.dumps(old).encode())
     async with runs.create(member):
         await runs.more(4)
     assert runs.ticks[:4] == [last + 10, last + 20, last + 30, last + 40]
-    stored = json.loads(read_value(member.view, "schedule/job").data)
+    stored = json.loads(member.view.agreed_values.get("schedule/job").data)
     assert {key: type(stored[key]) for key in old} == {"tick": int, "claim": str, "unfinished": bool}
     assert stored["tick"] == runs.ticks[-1] * SECOND
 
@@ -224,7 +224,7 @@ async def test_a_record_that_0_2_0_has_left_in_the_future_does_not_stop_the_sche
     runs = Runs(network, every=2)
     [member] = await network.start(1)
     old = {"tick": (int(network.wall_clock().timestamp()) + MONTH) * SECOND, "claim": "", "unfinished": False}
-    await compare_and_set(member, "schedule/job", None, json.dumps(old).encode())
+    await services_of(member).compare_and_set("schedule/job", None, json.dumps(old).encode())
     async with runs.create(member):
         await runs.more(3, timeout=15)
 
@@ -276,7 +276,7 @@ async def test_a_running_schedule_goes_on_after_an_operator_has_changed_its_reco
 async def test_a_damaged_record_is_listed_and_can_be_reset(network):
     runs = Runs(network, every=1)
     [member] = await network.start(1)
-    await compare_and_set(member, "schedule/job", None, b"{}")
+    await services_of(member).compare_and_set("schedule/job", None, b"{}")
     async with runs.create(member):
         assert "damaged" in (await member.schedules())[0].problem
         await member.reset_schedule("job")

@@ -12,7 +12,7 @@ import pytest
 
 import rapid
 from rapid import blocking
-from rapid.scheduling import block as module
+from rapid.runtime.member_services import MemberServices
 from rapid.testing import Network, virtual
 from tests.docs.programs import defined_by
 from tests.scheduling.scheduled import Runs, count, forever, logged
@@ -66,15 +66,15 @@ async def test_a_running_job_finishes_before_the_schedule_moves(network):
 
 @virtual
 async def test_a_tick_that_is_claimed_while_the_lease_lapses_still_runs(network, monkeypatch):
-    runs, real = Runs(network, every=10), module.compare_and_set
+    runs, real = Runs(network, every=10), MemberServices.compare_and_set
     await runs.start(1)
 
     async def lapse(*arguments):
-        monkeypatch.setattr(module, "compare_and_set", real)
+        monkeypatch.setattr(MemberServices, "compare_and_set", real)
         await real(*arguments)
         raise rapid.LeaseLost("the lease has ended")
 
-    monkeypatch.setattr(module, "compare_and_set", lapse)
+    monkeypatch.setattr(MemberServices, "compare_and_set", lapse)
     await runs.more(2)
     assert set(runs.steps) == {10}
 

@@ -23,6 +23,8 @@ from rapid import (
 from rapid.overlay.member import ClusterId
 from rapid.protocol.outputs import Installed, LeaseRenewed
 from rapid.runtime.feed import Feed
+from rapid.runtime.member_services import MemberServices
+from rapid.runtime.options import Options
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.environment import MACHINE
 from rapid.runtime.services.lease_client import LeaseClient
@@ -59,6 +61,7 @@ class Driver:
 
     def __init__(self) -> None:
         self.endpoint, self.node_id = ME.endpoint, ME.node_id
+        self.is_bound = True
         self.uses_lease = False
         self.released: tuple[str, int] | None = None
         self.counts: list[str] = []
@@ -91,14 +94,12 @@ class Stage:
         self.feed = Feed()
         self.settings = Settings(lease=lease)
         self.driver = Driver()
-        self.lease = LeaseClient(self.driver, self.feed, self.settings)
+        self.lease = self.driver.lease = LeaseClient(self.driver, self.feed, self.settings)
+        self._services = MemberServices(self.feed, ME.endpoint, None, Options(settings=self.settings))
+        self._services.attach(self.driver)
         self.counts = self.driver.counts
         self.others_follow = True
         """Whether all other members install each view at once."""
-
-    @property
-    def lease_client(self) -> LeaseClient:
-        return self.lease
 
     @property
     def view(self) -> View:

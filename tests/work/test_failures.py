@@ -174,6 +174,7 @@ async def test_an_invalid_time_is_rejected_by_name(
 
 
 async def test_a_singleton_can_be_entered_once_and_only_after_the_start(stage: Stage, job: Job) -> None:
+    stage.tell(change(1))
     single = rapid.singleton(stage, job)
     async with single:
         pass

@@ -29,7 +29,7 @@ def stage_with(offers, members=MEMBERS, follows_offers=True):
 
 def offer_of(names, **options):
     stage = Stage()
-    return rapid.shards(stage, names, forever, **options)._create_offer(stage.lease)
+    return rapid.shards(stage, names, forever, **options)._create_offer(stage._services)
 
 
 @given(st.lists(st.text(max_size=4), unique=True, max_size=30), st.integers(1, 9))

@@ -58,6 +58,7 @@ from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Client, downloa
 from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
 from rapid.log import log
 from rapid.overlay.member import LEVEL_0_3
+from rapid.runtime.services import services_of
 from rapid.runtime.services.environment import environment
 from rapid.work.assignment import fingerprint
 from rapid.work.shards import shards
@@ -263,13 +264,15 @@ class ShardMiddleware:
                     await cluster.leave()
                 raise
         self._cluster, name = cluster, fingerprint(self._options["name"])
-        self._tunnels = Tunnels(cluster.lease_client, f"asgi:tunnels:{name}")
+        services = self._services = services_of(cluster)
+        services.require_view()
+        self._tunnels = Tunnels(services, f"asgi:tunnels:{name}")
         stack.push_async_callback(self._tunnels.close)
         owner = self._owner = Owner(
             self._app, self._lifespan, self._tunnels, self._run, self._timeout, self._body_limit
         )
         self._service = f"asgi:open:{name}"
-        stack.callback(cluster.lease_client.member.calls.serve(self._service, owner.accept))
+        stack.callback(services.calls.serve(self._service, owner.accept))
         block = owner.block = _Shards(cluster, self._shards, owner.hold, handle=owner.handle, **self._options)
         self._block = self._lifespan["state"]["shards"] = await stack.enter_async_context(block)
 
@@ -333,7 +336,7 @@ class ShardMiddleware:
         try:
             await replay_response(response, send)
         except WireError:
-            self._cluster._count("malformed:call")
+            self._services.count("malformed:call")
             await respond(scope, send, 504, "The request may have been executed.", UNKNOWN)
 
     async def _pass_stream(self, client: Client, tunnel: Tunnel, waiting: Waiting, at: bytes) -> None:
@@ -412,7 +415,7 @@ class ShardMiddleware:
         tunnel = self._tunnels.open(environment().random.getrandbits(64), owner)
         events = self._accepts_events(client.scope)
         request = encode_request(client.scope, b"", tunnel=tunnel.id, shard=repr(shard), events=events)
-        calls = self._cluster.lease_client.member.calls
+        calls = self._services.calls
         opening = asyncio.ensure_future(calls.request(owner.endpoint, self._service, request, seconds))
         tunnel.on_end = opening.cancel  # the owner was removed, or has answered through the tunnel
         try:
@@ -446,7 +449,7 @@ class ShardMiddleware:
         return (url + path).encode("latin-1") + (b"?" + query if query else b"")
 
     def _warn(self, owner: rapid.Member, reason: str) -> None:
-        self._cluster._count("connections_not_forwarded")
+        self._services.count("connections_not_forwarded")
         if not self._has_warned:
             self._has_warned = True
             log.warning(

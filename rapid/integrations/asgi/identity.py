@@ -18,7 +18,7 @@ from typing import Any
 
 import rapid
 from rapid.errors import SettingsError
-from rapid.runtime.seeds import Directory
+from rapid.runtime.services import services_of
 from rapid.runtime.services.environment import environment
 
 _ATTEMPTS, _LONGEST_PAUSE = 4, 0.3
@@ -47,13 +47,11 @@ async def claim(stack: AsyncExitStack, cluster: rapid.Cluster, name: str, marks:
 
     ``marks`` may be the name that the user has given. Raises :class:`SettingsError` beside another one.
     """
-    if not isinstance(directory := cluster._options.seeds, Directory):
+    if (setup := services_of(cluster).setup).directory is None:
         return
-    from rapid.runtime.directory import Claim
-
     for attempt in range(_ATTEMPTS):
         await asyncio.sleep(attempt and environment().random.uniform(0, _LONGEST_PAUSE))
-        own = Claim(directory.path, cluster._options.cluster_name)
+        own = setup.claim_directory()
         stack.callback(own.close)
         others = [one.get("marks") for one in own.make(block=name, marks=marks) if one.get("block") == name]
         if not (rivals := [theirs for theirs in others if _differ(marks, theirs)]):
@@ -61,7 +59,7 @@ async def claim(stack: AsyncExitStack, cluster: rapid.Cluster, name: str, marks:
         own.close()
     raise SettingsError(
         "cluster_name",
-        f"another application runs the block {name!r} in the directory {directory.path}, and would serve "
+        f"another application runs the block {name!r} in the directory {setup.directory}, and would serve "
         f"this one's requests: it has {rivals[0]!r:.200}, and this one {marks!r:.200}; give each its own "
         "cluster_name, or, if this is a new version of that one, pass application='NAME' to ShardMiddleware",
     )

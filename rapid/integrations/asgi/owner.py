@@ -27,6 +27,7 @@ from rapid.integrations.asgi.messages import (
 from rapid.integrations.asgi.responses import record_response
 from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Remote
 from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
+from rapid.runtime.services import services_of
 from rapid.work.guard import create_guarded_task
 
 CLUSTER = "rapid_cluster"
@@ -140,6 +141,7 @@ class Owner:
         self._app = app
         self._lifespan = lifespan
         self._cluster: rapid.Cluster = lifespan["state"][CLUSTER]
+        self._services = services_of(self._cluster)
         self._tunnels = tunnels
         self._run = run
         self._timeout = timeout
@@ -180,7 +182,7 @@ class Owner:
         except LeaseLost:
             raise  # the caller learns that the outcome is unknown
         except Exception as error:
-            self._cluster._count("calls_failed")
+            self._services.count("calls_failed")
             if local is not None and forwarding["tunnel"] in self.waiting:
                 local.error, local.scope = error, scope
                 return b""
@@ -228,7 +230,7 @@ class Owner:
         """Make a request one of its shard's connections, and return its ``send``; or return a refusal."""
         _, term = self._terms.get(repr(shard), (None, None))
         if caller.local is None and self._forwarded >= FORWARDED_LIMIT:
-            self._cluster._count("connections_not_forwarded")
+            self._services.count("connections_not_forwarded")
             return encode_response(503, UNKNOWN, b"The owner serves too many streams.")
         tunnel = caller.open_tunnel() if caller.local is None else None
         if term is None or caller.gone.is_set():
@@ -255,7 +257,7 @@ class Owner:
         try:
             return decode_request(payload)
         except WireError:
-            self._cluster._count("malformed:call")
+            self._services.count("malformed:call")
             raise NotExecuted("the request is malformed") from None
 
     async def accept(self, at: rapid.Endpoint, request: bytes) -> bytes:

@@ -24,7 +24,7 @@ from rapid.errors import CallError, NotExecuted, Overloaded, ServiceAbsent, Wire
 from rapid.overlay.member import Endpoint, Member
 
 if TYPE_CHECKING:
-    from rapid.runtime.services.lease_client import LeaseClient
+    from rapid.runtime.services import Services
 
 WINDOW = 256 * 1024
 """Bytes that a tunnel may send ahead of its reader. One larger message passes alone."""
@@ -187,15 +187,15 @@ class _Link:
 class Tunnels:
     """The tunnels of one service on this member. Create it on the event loop that uses it."""
 
-    def __init__(self, client: LeaseClient, service: str) -> None:
+    def __init__(self, services: Services, service: str) -> None:
         self.by_id: dict[int, Tunnel] = {}
-        self._client = client
+        self._services = services
         self._service = service
         self._links: dict[Member, _Link] = {}
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._loop, self._context = asyncio.get_running_loop(), copy_context()
         self._closing = False
-        self._stop = client.member.calls.serve(service, self._answer)
+        self._stop = services.calls.serve(service, self._answer)
 
     def open(self, tunnel_id: int, peer: Member | None = None) -> Tunnel:
         """Create this end of a tunnel. Without a peer it belongs to the first member that sends on it."""
@@ -205,7 +205,7 @@ class Tunnels:
         return tunnel
 
     def count_malformed(self) -> None:
-        self._client.member.count("malformed:call")
+        self._services.count("malformed:call")
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Run a task until :meth:`close`, outside of any shard's lease."""
@@ -241,7 +241,7 @@ class Tunnels:
             self.spawn(self._run(link))
 
     async def _answer(self, at: Endpoint, request: bytes) -> bytes:
-        if self._client.view is None or (sender := self._client.view.member(at)) is None:
+        if self._services.view is None or (sender := self._services.view.member(at)) is None:
             raise NotExecuted(f"{at} is not in its view")
         unknown: dict[int, None] = {}
         link = self._links.get(Member(at, sender.node_id))
@@ -268,7 +268,11 @@ class Tunnels:
                     with suppress(TimeoutError):
                         async with asyncio.timeout(HEARTBEAT):
                             await link.filled.wait()
-                if self._client.closed or self._client.view is None or link.peer not in self._client.view:
+                if (
+                    self._services.closed
+                    or self._services.view is None
+                    or link.peer not in self._services.view
+                ):
                     return
                 if self._loop.time() >= pinged_at + HEARTBEAT:
                     # a peer that saw this member removed has forgotten all tunnels, so the oldest one tells
@@ -295,7 +299,7 @@ class Tunnels:
         batch = link.peek()
         request = b"".join(batch)
         timeout = HEARTBEAT + len(request) / SLOWEST_LINK
-        unknown = await self._client.member.calls.request(link.peer.endpoint, self._service, request, timeout)
+        unknown = await self._services.calls.request(link.peer.endpoint, self._service, request, timeout)
         if len(unknown) % _ID.size:
             self.count_malformed()
             raise NotExecuted("the response is malformed")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from rapid.runtime.services.environment import environment
 
+__all__ = ["clock", "wall_clock_ns"]
+
 
 def clock() -> float:
     """Return the protocol's time in seconds. It never goes backwards, and goes on during a suspension."""

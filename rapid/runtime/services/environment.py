@@ -17,6 +17,8 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
+__all__ = ["Environment", "current", "environment"]
+
 
 class LibraryLoop(Protocol):
     """The event loop on which members run; see :class:`rapid.runtime.loop_thread.LoopThread`.

@@ -9,7 +9,9 @@ from rapid.errors import CallError
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint, Member, NodeId
-    from rapid.transport.calls import Calls
+    from rapid.runtime.services.calls import Calls
+
+__all__ = ["Kept", "ask_kept_items"]
 
 SERVICE = "kept"
 

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from rapid.runtime.services.lease_client import LeaseClient
     from rapid.views.token import FencingToken
 
+__all__ = ["Lease", "current"]
+
 POLL = 0.02
 """Seconds between two looks at a member's own lease, for :meth:`Lease.renewed`."""
 
@@ -34,7 +36,7 @@ class Lease:
     def __init__(self, until: Callable[[], float], shared: LeaseClient | None = None) -> None:
         self._until = until
         self._client = shared
-        self._clock = clock if shared is None else shared.member.environment.clock
+        self._clock = clock if shared is None else shared.clock
         self._holders: list[object] = []
 
     @property

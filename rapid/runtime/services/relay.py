@@ -18,8 +18,10 @@ from rapid.transport.calls.frames import NAME_LIMIT
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
-    from rapid.runtime.services.lease_client import LeaseClient
-    from rapid.transport.calls import Calls
+    from rapid.runtime.services import Services
+    from rapid.runtime.services.calls import Calls
+
+__all__ = ["request_through", "serve_relay"]
 
 SERVICE = "rapid.relay"
 LONGEST = 60.0
@@ -27,18 +29,18 @@ LONGEST = 60.0
 _ANSWERED, _ABSENT = b"+", b"-"
 
 
-def serve_relay(client: LeaseClient) -> None:
+def serve_relay(services: Services) -> None:
     """Relay calls on the running loop for the rest of the member's life. Idempotent."""
-    calls = client.member.calls
+    calls = services.calls
 
     async def relay(sender: Endpoint, request: bytes) -> bytes:
         try:
             address, service, seconds, payload = _decode(request)
         except WireError:
-            client.member.count("malformed:call")
+            services.count("malformed:call")
             raise NotExecuted("the request to relay is malformed") from None
         # only to members, so that no peer can have this process connect to an address of its choice
-        if (member := _find_member(client, address)) is None:
+        if (member := _find_member(services, address)) is None:
             raise NotExecuted("the addressee is not in the view of the relay")
         try:
             return _ANSWERED + await calls.request(member, service, payload, seconds)
@@ -71,9 +73,9 @@ async def request_through(
     return response[1:]
 
 
-def _find_member(client: LeaseClient, address: str) -> Endpoint | None:
+def _find_member(services: Services, address: str) -> Endpoint | None:
     with suppress(ValueError):
-        if client.view is not None and (member := client.view.member(address)) is not None:
+        if services.view is not None and (member := services.view.member(address)) is not None:
             return member.endpoint
     return None
 

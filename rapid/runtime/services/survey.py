@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import asdict, fields
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from rapid.errors import CallError, WireError
 from rapid.views.lock_status import LockStatus
@@ -14,8 +15,10 @@ from rapid.views.work_status import WorkStatus
 
 if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
-    from rapid.transport.calls import Calls
+    from rapid.runtime.services.calls import Calls
     from rapid.views.view import View
+
+__all__ = ["AT_ONCE", "LOCKS_PREFIX", "LockBlock", "serve_lock_survey"]
 
 Answer = TypeVar("Answer")
 
@@ -26,40 +29,31 @@ LOCKS_PREFIX = "rapid.locks:"
 """The beginning of the name under which a block of locks offers its grantor."""
 
 
-class LockBlock(Protocol):
+class LockBlock(ABC):
     """A block of locks, as its member's status sees it."""
 
     @property
-    def name(self) -> str: ...
+    @abstractmethod
+    def name(self) -> str:
+        """The name that the application gave."""
 
     @property
+    @abstractmethod
     def polled_at(self) -> float:
         """When a grantor last reached it."""
 
+    @abstractmethod
     def list_locks(self) -> list[LockStatus]:
         """Return what this member holds and awaits."""
 
+    @abstractmethod
     def list_unheard(self) -> list[Endpoint]:
         """Return the members whose locks this one had yet to learn when it last was the grantor."""
 
 
-class _HasBlocks(Protocol):
-    @property
-    def blocks(self) -> Iterable[object]: ...
-
-
-class _Surveyor(Protocol):
-    """The member that asks."""
-
-    @property
-    def calls(self) -> Calls: ...
-
-    def count(self, what: str) -> None: ...
-
-
-def lock_blocks(lease: _HasBlocks) -> list[LockBlock]:
-    """Return the blocks of locks that a member has entered."""
-    return [cast(LockBlock, block) for block in lease.blocks if hasattr(block, "list_locks")]
+def lock_blocks(work: Iterable[object]) -> list[LockBlock]:
+    """Return the blocks of locks among a member's work."""
+    return [one for one in work if isinstance(one, LockBlock)]
 
 
 def has_locks(view: View) -> bool:
@@ -107,7 +101,7 @@ async def survey(
 
 
 async def survey_locks(
-    member: _Surveyor, view: View, seconds: float
+    calls: Calls, count: Callable[[str], None], view: View, seconds: float
 ) -> dict[Endpoint, tuple[LockStatus, ...] | None]:
     """Return the locks of each member that is in a block of locks; None without a valid answer in time.
 
@@ -118,9 +112,9 @@ async def survey_locks(
         locks: tuple[LockStatus, ...] = ()
         try:
             for name in blocks[at]:
-                locks += await _request_rows(member.calls, at, f"list:{name}", deadline, _read_lock)
+                locks += await _request_rows(calls, at, f"list:{name}", deadline, _read_lock)
         except WireError:
-            member.count("malformed:call")
+            count("malformed:call")
             raise
         return locks
 

@@ -18,6 +18,7 @@ from starlette.routing import Mount, Route
 import rapid
 from rapid.integrations.asgi import ShardMiddleware
 from rapid.integrations.asgi.tunnels import WINDOW
+from rapid.runtime.services import services_of
 from rapid.testing import virtual
 from rapid.work.assignment import fingerprint
 
@@ -284,7 +285,7 @@ async def test_malformed_frames_are_counted(network, caplog):
         )
         for service, request in (*wrong, *(("open", head) for head in heads)):
             with pytest.raises(rapid.NotExecuted, match="malformed"):
-                await a.cluster.lease_client.member.calls.request(
+                await services_of(a.cluster).calls.request(
                     b.cluster.endpoint, f"asgi:{service}:{name}", request
                 )
         await network.until(lambda: b.cluster.stats["malformed:call"] == 9)

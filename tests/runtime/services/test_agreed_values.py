@@ -14,7 +14,7 @@ import pytest
 import rapid
 from rapid.overlay.agreed_values import VALUE_LIMIT, Value
 from rapid.overlay.member import Endpoint
-from rapid.runtime.services.agreed_values import compare_and_set, read_value
+from rapid.runtime.services import services_of
 from rapid.runtime.state_file import FORMAT, StateFile
 
 STORED = Path(__file__).parent.with_name("state_files")
@@ -23,25 +23,27 @@ STORED = Path(__file__).parent.with_name("state_files")
 async def test_a_value_of_the_largest_size_is_agreed_and_reaches_a_joiner():
     data = Random(1).randbytes(VALUE_LIMIT)
     async with rapid.Cluster("127.0.0.1:0") as a, rapid.Cluster("127.0.0.1:0", seeds=[a.endpoint]) as b:
-        results = await asyncio.gather(*(compare_and_set(member, "plan", None, data) for member in (a, b)))
+        results = await asyncio.gather(
+            *(services_of(member).compare_and_set("plan", None, data) for member in (a, b))
+        )
         [stored] = filter(None, results)
-        assert await compare_and_set(a, "plan", None, b"stale") is None
+        assert await services_of(a).compare_and_set("plan", None, b"stale") is None
         with pytest.raises(rapid.StateError, match=f"the limit is {VALUE_LIMIT}"):
-            await compare_and_set(a, "plan", stored, data + b"x")
+            await services_of(a).compare_and_set("plan", stored, data + b"x")
         async with rapid.Cluster("127.0.0.1:0", seeds=[a.endpoint], votes=False) as c:
-            assert read_value(c.view, "plan").data == data
-            assert (await compare_and_set(c, "plan", stored, b"next")).revision == 2
+            assert c.view.agreed_values.get("plan").data == data
+            assert (await services_of(c).compare_and_set("plan", stored, b"next")).revision == 2
     with pytest.raises(rapid.StateError, match="closed"):
-        await compare_and_set(a, "other", None, b"")
+        await services_of(a).compare_and_set("other", None, b"")
 
 
 async def test_a_voter_restarts_with_its_values(tmp_path):
     first = rapid.Cluster("127.0.0.1:0", state=tmp_path / "state")
     await first.start()
-    stored = await compare_and_set(first, "a", None, b"kept")
+    stored = await services_of(first).compare_and_set("a", None, b"kept")
     await first.close()
     async with rapid.Cluster(first.endpoint, state=tmp_path / "state") as second:
-        assert read_value(second.view, "a") == stored
+        assert second.view.agreed_values.get("a") == stored
 
 
 @pytest.mark.parametrize(("version", "values"), [(1, []), (2, [Value("a", 4, b"kept", 9)])])

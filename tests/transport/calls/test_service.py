@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import rapid
+from rapid.runtime.services import services_of
 from rapid.testing import virtual
 from rapid.transport.calls import service as call_service
 
@@ -30,12 +31,12 @@ async def read_often(network, *, warm, seconds):
 
     async def call():
         nonlocal held
-        response = await caller.lease_client.member.calls.request(owner.endpoint, "read", b"", seconds)
+        response = await services_of(caller).calls.request(owner.endpoint, "read", b"", seconds)
         held -= 1
         return len(response)
 
     async def serve():
-        owner.lease_client.member.calls.serve("read", read)
+        services_of(owner).calls.serve("read", read)
 
     await network.spawn(owner, serve())
     if warm:

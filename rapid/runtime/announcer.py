@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from rapid.concurrency.futures import uncancellable_future
 from rapid.errors import MetadataError, StateError
@@ -14,6 +14,7 @@ from rapid.overlay.member import LEVEL_0_3, LEVEL_KEY, METADATA_LIMIT, PACKED_OF
 from rapid.protocol.lease.offers import EXCLUSIVE_KINDS, IDLE, OFFERS, Offer, encode_offers, pack_offers
 
 if TYPE_CHECKING:
+    from rapid.runtime.running import RunningMember
     from rapid.views.view import View
 
 LINGER = 1.0
@@ -29,14 +30,6 @@ QUIET_ROUNDS = 30
 _MARKS = frozenset((OFFERS, PACKED_OFFERS, *IDLE))
 
 
-class Updater(Protocol):
-    """The member whose metadata carry the offers."""
-
-    def call(self, function: Callable[[], object]) -> None: ...
-    def call_later(self, delay: float, function: Callable[[], object]) -> None: ...
-    def announce(self) -> Future[View]: ...
-
-
 class Announcer:
     """Collects the offers of one member. Thread-safe.
 
@@ -46,7 +39,7 @@ class Announcer:
         idle: Whether the member starts with the mark of one that does no exclusive work.
     """
 
-    def __init__(self, member: Updater, is_closed: Callable[[], bool], *, idle: bool) -> None:
+    def __init__(self, member: RunningMember, is_closed: Callable[[], bool], *, idle: bool) -> None:
         self._member = member
         self._is_closed = is_closed
         self._lock = threading.Lock()

@@ -9,7 +9,7 @@ import pytest
 import rapid
 from rapid.overlay.member import METADATA_LIMIT
 from rapid.protocol.lease.offers import Offer
-from rapid.runtime.services.announcer import Announcer
+from rapid.runtime.announcer import Announcer
 from rapid.testing import virtual
 
 
