@@ -1,0 +1,87 @@
+"""The rules Listed and Dropped of docs/ownership.md, for a wait of 10 s and a drift of a tenth."""
+
+import pytest
+
+from rapid.protocol.recovery.listing import Listing, wait_unit
+from rapid.settings import Settings
+from tests.protocol.harness import at
+
+ME, OTHER = at(0), at(1)
+VALID, WAIT = 5.4, 11.0
+
+
+def answer(listing, addresses, *times):
+    """Record prompt answers, and return for each whether it has ended a lapse."""
+    return [listing.record(addresses, now, now) for now in times]
+
+
+def test_the_wait_is_counted_in_leases_or_in_searches():
+    assert wait_unit(Settings.lan(lease=7, probe_interval=1)) == 7
+    assert wait_unit(Settings.lan(lease=4, probe_interval=3)) == 6
+
+
+def test_a_new_member_is_not_listed_and_knows_of_nobody():
+    listing = Listing(ME, 10)
+    assert (listing.is_listed(-1e9), listing.is_informed, listing.addresses) == (False, False, ())
+
+
+def test_a_member_is_listed_from_the_beginning_of_the_look_up():
+    listing = Listing(ME, 10)
+    listing.record([ME, OTHER], 0, 3)
+    assert listing.addresses == (ME, OTHER)
+    assert listing.is_listed(VALID - 0.01)
+    assert not listing.is_listed(VALID)
+
+
+@pytest.mark.parametrize(("addresses", "now"), [([], 0), ([OTHER], 0), ([ME], VALID)])
+def test_an_answer_without_this_member_or_a_late_one_lists_nothing(addresses, now):
+    listing = Listing(ME, 10)
+    assert listing.record(addresses, 0, now) is False
+    assert (listing.is_listed(0), listing.addresses) == (False, ())
+
+
+def test_an_address_is_dropped_after_the_whole_wait():
+    listing = Listing(ME, 10)
+    answer(listing, [ME, OTHER], 0)
+    answer(listing, [ME], 4, 8, WAIT - 0.01)
+    assert (OTHER in listing.recent, listing.is_informed) == (True, False)
+    answer(listing, [ME], WAIT)
+    assert (OTHER in listing.recent, listing.is_informed) == (False, True)
+
+
+def test_the_wait_runs_from_the_end_of_one_look_up_to_the_beginning_of_another():
+    listing = Listing(ME, 10)
+    listing.record([ME, OTHER], 0, 1)
+    answer(listing, [ME], 4, 8)
+    listing.record([ME], WAIT + 0.5, WAIT + 2)
+    assert (OTHER in listing.recent, listing.is_informed) == (True, False)
+
+
+def test_a_failed_look_up_drops_nobody_and_ends_nothing():
+    listing = Listing(ME, 10)
+    answer(listing, [ME], 0, 4)
+    answer(listing, [ME, OTHER], 5)
+    answer(listing, [ME], 10, 15)
+    answer(listing, [], 17)
+    assert (OTHER in listing.recent, listing.is_informed, listing.is_listed(17)) == (True, True, True)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_the_wait_begins_anew_after_a_lapse(fails):
+    listing = Listing(ME, 10)
+    assert answer(listing, [ME], 0, 4, 8, 12) == [True, False, False, False]
+    assert listing.is_informed
+    if fails:
+        answer(listing, [], 18)
+        assert not listing.is_informed
+    assert answer(listing, [ME], 20, 24, 28, 30) == [True, False, False, False]
+    assert not listing.is_informed
+    answer(listing, [ME], 20 + WAIT)
+    assert listing.is_informed
+
+
+def test_an_unlisted_member_does_not_collect_addresses_for_ever():
+    listing = Listing(ME, 10)
+    for number in range(1, 100):
+        answer(listing, [at(number)], number)
+    assert len(listing.recent) == WAIT

@@ -1,0 +1,410 @@
+"""One member and its witness: the rules Census, Vouch, Revoke and End of docs/ownership.md."""
+
+from random import Random
+
+import pytest
+
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import Member, NodeId
+from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.events import VotersDropped
+from rapid.protocol.messages import Probe, ProbeAck
+from rapid.protocol.outputs import Notify, Send
+from rapid.protocol.recovery.embargo import tolerated_delay
+from rapid.protocol.recovery.witness import ASKED_FOR_CLEARANCE
+from rapid.settings import Settings
+from tests.protocol.builders import new_context
+from tests.protocol.harness import at
+from tests.protocol.situations import ELSEWHERE, HERE
+
+LAN = Settings.lan()
+WAIT, VALID, FRESH = 10.0, 5.4, tolerated_delay(LAN)
+INFORMED = 12
+"""The number of answers, one each second, that span the wait on any clock."""
+ME, A, B, C = map(at, range(4))
+STRANGER = NodeId.draw(Random(99))
+
+
+class Replica:
+    """The first of ``size`` members. ``size=0`` is a joiner."""
+
+    def __init__(self, size=3, *, durable=False, voters=99):
+        self.context = new_context(ME, LAN, Random(1), {}, witness_wait=WAIT)
+        self.witness, self.now, self.asked, self.events = self.context.witness, 0.0, {}, []
+        self.members = {
+            at(n): Member(at(n), NodeId.draw(Random(n), durable=durable), votes=n < voters)
+            for n in range(size)
+        }
+        if size:
+            self.enter(HERE, self.members.values())
+
+    def enter(self, cluster_id, members):
+        context, members = self.context, list(members)
+        before = context.install(Configuration.of(cluster_id, 7, members, LAN.k))
+        context.gossip = Epoch(context, context.configuration, self.now).gossip
+        self.witness.on_entered(before, self.now)
+        self.read()
+
+    def read(self):
+        for output in self.context.outbox.drain():
+            if isinstance(output, Send) and isinstance(output.message, Probe):
+                self.asked[output.to] = output.message.sequence
+            elif isinstance(output, Notify) and isinstance(output.event, VotersDropped):
+                self.events.append(output.event)
+
+    def lists(self, *others, times=1, me=True):
+        """Give an answer of the platform each second, and return whom the last round asks."""
+        for _ in range(times):
+            self.now, self.asked = self.now + 1, {}
+            self.witness.on_list([ME] * me + list(others), self.now, self.now)
+            self.read()
+        return set(self.asked)
+
+    def hears(self, address, cluster_id=HERE, *, size=3, node_id=None, **fields):
+        node_id = node_id or self.members.get(address, Member(address, STRANGER)).node_id
+        ack = ProbeAck(address, node_id, self.asked[address], cluster_id, 7, 0, size, **fields)
+        self.witness.on_ack(ack, self.now)
+
+    def take_census(self, *others):
+        self.lists(*others, times=INFORMED)
+        for other in others:
+            self.hears(other)
+        return self
+
+    @property
+    def is_cleared(self):
+        """Whether it would grant leases, once its cluster has recorded a gap."""
+        self.context.absence._withdraw_gap()
+        return self.witness.is_cleared(self.now)
+
+    @property
+    def obstacle(self):
+        return self.witness.obstacle(self.now)
+
+
+def without_quorum(*arguments, **options):
+    replica = Replica(*arguments, **options)
+    replica.context.quorum_lost = True
+    return replica
+
+
+def evicted():
+    replica = Replica()
+    replica.lists(A)
+    replica.context.gossip = None
+    return replica
+
+
+# census
+
+
+def test_a_census_needs_the_whole_wait_and_every_address():
+    me = Replica()
+    assert me.obstacle == f"the witness has not listed {ME} for 6 s"
+    assert me.lists(A, B, times=INFORMED - 1) == {A, B}
+    me.hears(A)
+    me.hears(B)
+    assert not me.is_cleared
+    assert me.obstacle == "the witness has listed this member for less than 10 s; others may still work"
+    me.lists(A, B)
+    assert me.obstacle == f"the witness has listed replicas that do not answer: {A}, {B}"
+    me.hears(A)
+    assert (me.is_cleared, me.obstacle.endswith(f": {B}")) == (False, True)
+    me.hears(B)
+    assert (me.is_cleared, me.obstacle) == (True, None)
+    assert me.lists(A, B) == set(), "a cleared member sends nothing"
+
+
+def test_a_member_that_is_alone_is_cleared_by_the_answer_itself():
+    me = Replica(1)
+    me.lists(times=INFORMED)
+    assert me.is_cleared
+
+
+def test_a_census_begins_a_new_era(monkeypatch):
+    me, gaps = Replica(), []
+    monkeypatch.setattr(me.context.absence, "record_gap", lambda: gaps.append(me.now))
+    me.take_census(A, B)
+    assert gaps == [me.now]
+
+
+@pytest.mark.parametrize("repeats", [False, True])
+def test_answers_of_two_rounds_make_no_census(repeats):
+    me = Replica()
+    me.lists(A, B, times=INFORMED)
+    me.hears(A)
+    earlier = me.asked[A]
+    me.lists(A, B)
+    me.hears(B)
+    if repeats:
+        me.asked[A] = earlier
+        me.hears(A)
+    assert not me.is_cleared
+
+
+@pytest.mark.parametrize("cleared", [False, True])
+@pytest.mark.parametrize("delay", [FRESH, FRESH + 0.01])
+def test_an_answer_counts_only_while_it_is_fresh(delay, cleared):
+    me = Replica()
+    me.lists(A, times=1 if cleared else INFORMED)
+    me.now += delay
+    me.hears(A, cleared=cleared)
+    assert me.is_cleared == (delay == FRESH)
+
+
+def test_an_address_that_was_listed_within_the_wait_must_answer():
+    me = Replica()
+    me.lists(A, B, times=INFORMED)
+    assert me.lists(A) == {A, B}
+    me.hears(A)
+    assert not me.is_cleared
+    assert me.take_census(A).is_cleared
+
+
+def test_a_refused_connection_stands_for_an_answer_for_a_while():
+    me = Replica()
+    me.lists(A, B, times=INFORMED)
+    me.hears(A)
+    me.witness.on_refused(B, me.now)
+    assert me.is_cleared
+    for rounds in (6, 7):
+        me = Replica()
+        me.lists(A, B, times=INFORMED)
+        me.witness.on_refused(B, me.now)
+        me.lists(A, B, times=rounds)
+        me.hears(A)
+        assert me.is_cleared == (rounds == 6)
+
+
+def test_a_refusal_from_before_an_address_was_listed_does_not_count():
+    me = Replica()
+    me.lists(A, times=INFORMED)
+    me.witness.on_refused(B, me.now)
+    me.lists(A, B)
+    me.hears(A)
+    assert not me.is_cleared
+
+
+def test_a_member_without_a_quorum_or_a_view_takes_no_census():
+    for me in (without_quorum(), evicted(), Replica(0)):
+        me.lists(A, B, times=INFORMED)
+        me.hears(A)
+        me.hears(B)
+        assert (me.is_cleared, me.obstacle) == (False, None)
+
+
+def test_an_unlisted_member_asks_nobody():
+    assert Replica().lists(A, B, me=False) == set()
+
+
+def test_only_a_census_asks_all_of_many():
+    many, me = [at(n) for n in range(1, ASKED_FOR_CLEARANCE + 6)], Replica()
+    assert len(me.lists(*many)) == len(Replica(0).lists(*many, times=INFORMED)) == ASKED_FOR_CLEARANCE
+    assert me.lists(*many, times=INFORMED) == set(many)
+    assert me.obstacle.count(",") == 4
+
+
+# vouch
+
+
+@pytest.mark.parametrize(
+    ("answer", "clears"),
+    [
+        ({"cleared": True}, True),
+        ({}, False),
+        ({"cleared": True, "cluster_id": ELSEWHERE}, False),
+        ({"cleared": True, "size": 0}, False),
+    ],
+)
+def test_only_a_cleared_member_of_the_same_cluster_vouches(answer, clears):
+    me = Replica()
+    me.lists(A, B)
+    me.hears(A, **answer)
+    assert me.is_cleared == clears
+
+
+@pytest.mark.parametrize(("rounds", "clears"), [(1, True), (4, False)])
+def test_a_joiner_is_cleared_at_once_by_a_fresh_answer(rounds, clears):
+    me = Replica(0)
+    assert me.lists(A) == {A}
+    me.hears(A, cleared=True)
+    me.lists(A, times=rounds)
+    me.enter(HERE, Replica().members.values())
+    assert me.is_cleared == clears
+
+
+# revoke
+
+
+def test_a_lapse_ends_the_clearance_and_is_counted():
+    me = Replica().take_census(A, B)
+    for lapses in (1, 2):
+        me.now += VALID + 0.01
+        assert not me.is_cleared
+        assert me.lists(A, B) == {A, B}
+        assert (me.is_cleared, me.context.stats["witness_lapses"]) == (False, lapses)
+
+
+def test_no_answer_from_before_a_revocation_clears():
+    me = Replica()
+    me.lists(A, B)
+    me.hears(A, cleared=True)
+    me.witness.revoke()
+    me.hears(B, cleared=True)
+    assert not me.is_cleared
+    me.lists(A, B)
+    assert not me.is_cleared
+
+
+def test_an_outranked_member_is_not_cleared_and_does_not_become_so():
+    cleared, other = Replica().take_census(A, B), Replica()
+    for me in (cleared, other):
+        me.context.embargo.restart(me.now, ELSEWHERE)
+    assert not cleared.is_cleared
+    other.take_census(A, B).context.embargo.lift()
+    assert not other.is_cleared
+
+
+def test_the_clearance_does_not_follow_into_another_cluster():
+    me = Replica().take_census(A, B)
+    me.enter(ELSEWHERE, me.members.values())
+    assert not me.is_cleared
+
+
+# end
+
+
+@pytest.mark.parametrize(
+    ("size", "listed", "ends"), [(3, [], True), (3, [A], False), (4, [A], True), (2, [], True)]
+)
+def test_a_cluster_ends_when_half_of_its_voters_are_dropped_and_silent(size, listed, ends):
+    me = without_quorum(size)
+    for _ in range(INFORMED):
+        assert not me.witness.has_ended
+        assert me.lists(*listed) == me.members.keys() - {ME}
+        for other in listed:
+            me.hears(other, quorum_lost=True)
+    assert me.witness.has_ended == ends
+
+
+def test_an_end_holds_only_for_the_view_in_which_it_was_found():
+    me = without_quorum()
+    me.lists(times=INFORMED)
+    me.enter(HERE, me.members.values())
+    assert not me.witness.has_ended
+
+
+@pytest.mark.parametrize(
+    "create", [Replica, lambda: without_quorum(durable=True), lambda: without_quorum(voters=1)]
+)
+def test_no_cluster_ends_that_has_a_quorum_or_may_get_one(create):
+    me = create()
+    me.lists(times=2 * INFORMED)
+    assert not me.witness.has_ended
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_voter_that_answers_has_ended_only_if_it_is_another_process(is_replaced):
+    me = without_quorum()
+    me.lists(times=INFORMED)
+    me.hears(A, quorum_lost=True, node_id=STRANGER if is_replaced else None)
+    me.lists()
+    assert me.witness.has_ended == is_replaced
+
+
+def test_a_dropped_voter_is_silent_only_some_time_after_its_last_answer():
+    me = without_quorum()
+    me.lists(times=INFORMED)
+    me.hears(A, quorum_lost=True)
+    me.lists(times=1 + int(FRESH))
+    assert not me.witness.has_ended
+    me.lists()
+    assert me.witness.has_ended
+
+
+def test_a_listed_voter_that_refuses_connections_may_be_starting():
+    me = without_quorum()
+    me.lists(A, times=INFORMED)
+    me.witness.on_refused(A, me.now)
+    me.lists(A)
+    assert not me.witness.has_ended
+
+
+@pytest.mark.parametrize(
+    ("answer", "ends"),
+    [
+        (None, False),
+        ({}, False),
+        ({"quorum_lost": True}, True),
+        ({"size": 0}, True),
+        ({"cluster_id": ELSEWHERE}, True),
+    ],
+)
+def test_a_cluster_does_not_end_while_a_listed_member_may_have_its_quorum(answer, ends):
+    me = without_quorum()
+    me.lists(C, times=INFORMED)
+    if answer is not None:
+        me.hears(C, **answer)
+    me.lists(C)
+    assert me.witness.has_ended == ends
+
+
+def test_an_evicted_member_waits_until_nobody_has_had_a_quorum_for_the_whole_wait():
+    me = evicted()
+    for has_quorum in [True] * 2 * INFORMED + [False] * int(WAIT):
+        assert me.lists(A) == {A, B}
+        assert not me.witness.has_ended
+        me.hears(A, quorum_lost=not has_quorum)
+    me.lists(A)
+    assert me.witness.has_ended
+
+
+def test_the_wait_of_an_evicted_member_begins_at_its_eviction():
+    me = Replica()
+    me.lists(times=2 * INFORMED)
+    me.context.gossip = None
+    me.lists(times=int(WAIT) - 1)
+    assert not me.witness.has_ended
+
+
+# the report of a recovery
+
+
+@pytest.mark.parametrize(
+    ("size", "listed", "is_stuck", "gone"),
+    [
+        (3, [], False, (A, B)),
+        (4, [A], False, (B, C)),
+        (3, [A], False, ()),
+        (3, [A], True, (B,)),
+        (3, [A, B], True, ()),
+    ],
+)
+def test_a_recovery_is_reported_with_the_unlisted_voters(size, listed, is_stuck, gone):
+    me = Replica(size)
+    me.lists(*listed)
+    me.context.quorum_lost = is_stuck
+    me.enter(HERE, me.members.values())
+    assert not me.events
+    me.enter(ELSEWHERE, [me.members[ME]])
+    assert [(one.cluster_id, sorted(one.voters)) for one in me.events] == [(str(HERE), list(gone))] * bool(
+        gone
+    )
+    assert me.context.stats["witnessed_recoveries"] == bool(gone)
+
+
+def test_an_evicted_member_reports_the_end_that_it_has_found():
+    me = evicted()
+    for _ in range(2 * INFORMED):
+        me.lists(A)
+        me.hears(A, quorum_lost=True)
+    me.enter(ELSEWHERE, [me.members[ME]])
+    assert len(me.events) == 1
+
+
+def test_a_forced_cluster_is_no_recovery_by_the_witness():
+    me = without_quorum()
+    me.lists()
+    me.context.lineage.enter(ELSEWHERE, [HERE])
+    me.enter(ELSEWHERE, [me.members[ME]])
+    assert not me.events
