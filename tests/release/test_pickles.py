@@ -94,8 +94,8 @@ def test_each_module_that_has_moved_is_found_at_its_former_path():
         "for former, present in rapid.deprecated.moved.MODULES.items():\n"
         "    old, new = vars(importlib.import_module(former)), vars(importlib.import_module(present))\n"
         "    assert all(old[name] is new[name] for name in new if name[0] != '_' and name in old), former\n"
-        "from rapid.simulation.studies.costs import Meter\n"
-        "from rapid.scheduling.block import schedule\n"
+        "from rapid.studies.costs import Meter\n"
+        "from rapid.work.schedule import schedule\n"
         "assert schedule is rapid.schedule"
     )
     run_python("-W", "error", "-c", program)
@@ -103,6 +103,6 @@ def test_each_module_that_has_moved_is_found_at_its_former_path():
 
 def test_a_module_that_has_moved_still_runs_as_a_program():
     # without its argument, the guard fails in its own main function
-    done = run_python("-m", "rapid.agent.command.guard", check=False)
+    done = run_python("-m", "rapid.command.guard", check=False)
     assert str(Path("agent", "command", "guard.py")) in done.stderr
     assert "IndexError" in done.stderr
