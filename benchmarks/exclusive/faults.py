@@ -23,7 +23,7 @@ from benchmarks.exclusive.record import JOB
 from benchmarks.exclusive.workers import MEMBER, Workers
 from benchmarks.output import Result, record
 from rapid.agent.fleet import Fleet
-from rapid.bench.network import Host, Network, inbound, obstacle, outbound
+from rapid.bench.network import NamespaceHost, Network, inbound, obstacle, outbound
 from rapid.bench.peers import BUILT, build, named
 from rapid.bench.progress import Progress
 from rapid.parsing import duration
@@ -101,7 +101,7 @@ FAULTS: dict[str, Callable[[Trial], Awaitable[None]]] = {
 }
 
 
-def sent(hosts: Sequence[Host]) -> int:
+def sent(hosts: Sequence[NamespaceHost]) -> int:
     """Return the number of packets that these hosts have sent."""
     total = 0
     for host in hosts:

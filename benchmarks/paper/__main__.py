@@ -21,7 +21,7 @@ from benchmarks.paper.install import install
 from benchmarks.paper.plan import OURS, PARTS, PEERS, SMALL, Batch, Scale, Setup, plan_batches
 from benchmarks.paper.results import STEP, Results, is_done, read_runs
 from rapid.bench.checkout import ROOT
-from rapid.bench.hosts.testbed import survey
+from rapid.bench.hosts.testbed import measure_capacity
 from rapid.bench.origin import Origin, origin
 from rapid.bench.peers import named
 from rapid.bench.progress import Progress
@@ -97,7 +97,7 @@ def _parse_count(text: str) -> int:
 def _run(options: argparse.Namespace, out: Path) -> int:
     here = origin("own")
     inventory = options.inventory and options.inventory.absolute()
-    machines = survey(inventory) if inventory else here
+    machines = measure_capacity(inventory) if inventory else here
     scale = Scale.fit(machines.cores, machines.memory)
     setup = Setup(out, SMALL if options.small else scale, options.peers, inventory, here.cores)
     setup = replace(setup, pytorch=options.pytorch)

@@ -30,7 +30,7 @@ _COMMANDS = {"ip": "iproute2", "nft": "nftables", "nsenter": "util-linux"}
 """The commands that a network needs, and the packages that have them."""
 
 
-class Host(Namespace):
+class NamespaceHost(Namespace):
     """One host: a namespace with an ``address``. ``link`` is the router's interface to it."""
 
     def __init__(self, number: int) -> None:
@@ -44,20 +44,20 @@ class Direction(Protocol):
 
     __name__: str
 
-    def __call__(self, *hosts: Host, percent: int = 100) -> str: ...
+    def __call__(self, *hosts: NamespaceHost, percent: int = 100) -> str: ...
 
 
-def inbound(*hosts: Host, percent: int = 100) -> str:
+def inbound(*hosts: NamespaceHost, percent: int = 100) -> str:
     """Return the rule that drops this percentage of the packets to these hosts."""
     return f"oifname {_links(hosts)} {_dropped(percent)}"
 
 
-def outbound(*hosts: Host, percent: int = 100) -> str:
+def outbound(*hosts: NamespaceHost, percent: int = 100) -> str:
     """Return the rule that drops this percentage of the packets from these hosts."""
     return f"iifname {_links(hosts)} {_dropped(percent)}"
 
 
-def between(some: Collection[Host], others: Collection[Host]) -> tuple[str, str]:
+def between(some: Collection[NamespaceHost], others: Collection[NamespaceHost]) -> tuple[str, str]:
     """Return the rules that drop all packets from the first group to the second, and those that come back."""
     return (
         f"iifname {_links(some)} oifname {_links(others)} {_dropped(100)}",
@@ -73,7 +73,7 @@ class Network:
     """
 
     def __init__(self, count: int) -> None:
-        self.hosts: list[Host] = []
+        self.hosts: list[NamespaceHost] = []
         self._count = count
         self._namespaces = ExitStack()
 
@@ -81,7 +81,8 @@ class Network:
         with ExitStack() as namespaces:
             self.router = namespaces.enter_context(closing(Namespace()))
             self.hosts = [
-                namespaces.enter_context(closing(Host(number))) for number in range(1, self._count + 1)
+                namespaces.enter_context(closing(NamespaceHost(number)))
+                for number in range(1, self._count + 1)
             ]
             self._connect()
             self.heal()
@@ -152,7 +153,7 @@ def obstacle() -> str | None:
     return None
 
 
-def _links(hosts: Collection[Host]) -> str:
+def _links(hosts: Collection[NamespaceHost]) -> str:
     return "{ " + ", ".join(f'"{host.link}"' for host in hosts) + " }"
 
 

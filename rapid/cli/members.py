@@ -114,9 +114,8 @@ def _list_problems(view: remote.Answer) -> list[str]:
 
 
 def _title(block: remote.Answer) -> str:
-    from rapid.runtime.services.survey import (
-        LOCKS_PREFIX,  # it loads asyncio, which a cluster without work can spare
-    )
+    # it loads asyncio, which a cluster without work can spare
+    from rapid.runtime.services.survey import LOCKS_PREFIX
 
     if block["name"].startswith(LOCKS_PREFIX):
         return f"grantor of {quoted(block['name'].removeprefix(LOCKS_PREFIX) or 'locks')}"

@@ -18,7 +18,7 @@ from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError
 from rapid.locking.claims import Claim, Claims, HeldLock
 from rapid.locking.grantor import Grantor, Views
-from rapid.locking.presence import Presence
+from rapid.locking.offer import LockOffer
 from rapid.runtime.services import services_of
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.environment import current
@@ -182,9 +182,9 @@ class Service(LockBlock):
             stack.callback(client.unregister, self)
             client.acquire(self)
             stack.callback(client.give_up, self)
-            presence = Presence(services, self, views.name, claims.follow)
+            offer = LockOffer(services, self, views.name, claims.follow)
             stack.callback((changes := services.changes(first=True)).close)
-            stack.callback(asyncio.create_task(self._follow(changes, views, presence)).cancel)
+            stack.callback(asyncio.create_task(self._follow(changes, views, offer)).cancel)
             try:
                 # without state, so the singleton begins only when all earlier removals are safe
                 async with singleton(
@@ -197,24 +197,24 @@ class Service(LockBlock):
                     self._started.set_result(None)
                     await claims.changed.until(lambda: claims.end, inf)
                     if not claims.list_held():
-                        presence.withdraw()
+                        offer.withdraw()
             except Exception as error:
                 claims.stop(f"the block of locks has failed: {error}")
                 raise
             finally:
                 await claims.close()
 
-    async def _follow(self, changes: Changes, views: Views, presence: Presence) -> None:
+    async def _follow(self, changes: Changes, views: Views, offer: LockOffer) -> None:
         """Pass the views on. Each is released at once, because no view takes a lock from a member of it."""
         with suppress(StateError):  # the member has failed, and has logged why
             async for change in changes:
                 match change:
                     case ViewChange(view=view) | ViewGap(view=view):
-                        presence.follow(view)
+                        offer.follow(view)
                         views.follow(change)
                         views.client.release(self, view.cluster_id, view.version)
                     case Evicted() | RejoinFailed() | OtherClusterFound(merging=True):
-                        presence.follow(None)
+                        offer.follow(None)
         self.claims.stop("the member leaves, or is closed")
 
 

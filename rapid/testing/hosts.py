@@ -24,22 +24,22 @@ class Switch:
     """Knows the hosts of one network, and which of them reach each other."""
 
     def __init__(self) -> None:
-        self.hosts: dict[str, Host] = {}
-        self._side_of: dict[Host, int] = {}
+        self.hosts: dict[str, InProcessHost] = {}
+        self._side_of: dict[InProcessHost, int] = {}
         self._waiting: set[asyncio.Future[None]] = set()
 
-    def add_host(self) -> Host:
-        host = Host(self, str(IPv4Address(next(_addresses))))
+    def add_host(self) -> InProcessHost:
+        host = InProcessHost(self, str(IPv4Address(next(_addresses))))
         self.hosts[host.address] = virtual_hosts[host.address] = host
         return host
 
-    def divide(self, side_of: dict[Host, int]) -> None:
+    def divide(self, side_of: dict[InProcessHost, int]) -> None:
         """Replace the partition. Hosts without a side share one."""
         self._side_of = side_of
         for waiter in self._waiting.copy():
             waiter.get_loop().call_soon_threadsafe(waiter.cancel)
 
-    async def wait_for_route(self, one: Host, other: Host) -> None:
+    async def wait_for_route(self, one: InProcessHost, other: InProcessHost) -> None:
         """Return once no partition lies between two hosts."""
         while not self._is_routed(one, other):
             waiter = asyncio.get_running_loop().create_future()
@@ -54,12 +54,12 @@ class Switch:
         for address in self.hosts:
             virtual_hosts.pop(address, None)
 
-    def _is_routed(self, one: Host, other: Host) -> bool:
+    def _is_routed(self, one: InProcessHost, other: InProcessHost) -> bool:
         side_of = self._side_of
         return side_of.get(one) == side_of.get(other)
 
 
-class Host:
+class InProcessHost:
     """One address of a network."""
 
     def __init__(self, switch: Switch, address: str) -> None:
@@ -87,7 +87,7 @@ class Host:
 class Pipe:
     """One direction of a connection. A partition delays its frames, and its end."""
 
-    def __init__(self, source: Host, target: Host) -> None:
+    def __init__(self, source: InProcessHost, target: InProcessHost) -> None:
         self._source = source
         self._target = target
         self._items: asyncio.Queue[Any] = asyncio.Queue()
@@ -112,7 +112,7 @@ class Pipe:
 class Connection(Stream):
     """A stream between two hosts of a switch."""
 
-    def __init__(self, host: Host, endpoint: Endpoint) -> None:
+    def __init__(self, host: InProcessHost, endpoint: Endpoint) -> None:
         super().__init__()
         self._host = host
         self._port = endpoint.port

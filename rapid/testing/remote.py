@@ -12,7 +12,7 @@ from typing import Any
 
 from rapid.runtime.services.environment import Environment, current, environment
 from rapid.testing.engine.connections import Pipe
-from rapid.testing.engine.wires import Host
+from rapid.testing.engine.wires import VirtualHost
 
 Call = Callable[[], object]
 
@@ -20,7 +20,7 @@ Call = Callable[[], object]
 class Remote:
     """Has each method of an object as an async function, whose call travels to that object's host."""
 
-    def __init__(self, target: object, host: Host) -> None:
+    def __init__(self, target: object, host: VirtualHost) -> None:
         self.__target, self.__host = target, host
         self.__sessions: dict[Environment, _Session] = {}
 
@@ -49,7 +49,7 @@ class Remote:
 class _Session:
     """One process's connection. Requests arrive in order, however late, even if their caller has gone."""
 
-    def __init__(self, client: Host, server: Host) -> None:
+    def __init__(self, client: VirtualHost, server: VirtualHost) -> None:
         self._client, self._server = client, server
         self._loop = asyncio.get_running_loop()
         self._requests = Pipe(client, server, self._accept, lambda: None)
@@ -65,7 +65,7 @@ class _Session:
         self._requests.reconsider()
         self._responses.reconsider()
 
-    def reset(self, host: Host) -> None:
+    def reset(self, host: VirtualHost) -> None:
         # the kernel of a killed process still sends what that has written
         if host is self._client and host.is_off:
             self._requests.shut(drop=True)

@@ -15,7 +15,7 @@ from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError
 from rapid.settings import Settings
 from rapid.testing.engine.process import Process
-from rapid.testing.engine.wires import Condition, Host
+from rapid.testing.engine.wires import Condition, VirtualHost
 from rapid.testing.faults import ActiveFault
 from rapid.testing.network import Located, each_of
 from rapid.testing.programs import Program
@@ -30,7 +30,7 @@ class VirtualFaults(VirtualHosts):
         self._faults: list[ActiveFault] = []
         self._cuts: dict[ActiveFault, Condition] = {}
         self._suspensions: dict[Process, list[ActiveFault]] = {}
-        self._rates: dict[Host, dict[object, float]] = {}
+        self._rates: dict[VirtualHost, dict[object, float]] = {}
 
     @property
     def faults(self) -> list[ActiveFault]:
@@ -74,7 +74,7 @@ class VirtualFaults(VirtualHosts):
         hosts = self._announce("stop", members)
         fault = self._track("stop", hosts, partial(self._revive, hosts))
 
-        async def stop(host: Host, program: Program) -> None:
+        async def stop(host: VirtualHost, program: Program) -> None:
             process = host.process
             try:
                 if not process.is_dead:
@@ -223,7 +223,7 @@ class VirtualFaults(VirtualHosts):
         sources, targets = self._hosts(source), self._hosts(target)
         is_all = source is None and target is None
 
-        def covers(one: Host, other: Host) -> bool:
+        def covers(one: VirtualHost, other: VirtualHost) -> bool:
             if is_all or (one in sources and other in targets):
                 return not (loss and one is other)  # loopback loses nothing
             return both and other in sources and one in targets
@@ -268,7 +268,7 @@ class VirtualFaults(VirtualHosts):
         move(seconds)
         return self._track("jump", [self._host(member)], partial(move, -seconds))
 
-    def _kill(self, host: Host, fault: ActiveFault, *, silent: bool) -> None:
+    def _kill(self, host: VirtualHost, fault: ActiveFault, *, silent: bool) -> None:
         def expire() -> None:
             if not any(self._host(one).process.is_dead for one in fault.hosts):
                 fault._expire()
@@ -280,7 +280,7 @@ class VirtualFaults(VirtualHosts):
         self._forget_suspensions(host.process)
         host.on_boot.append(expire)
 
-    def _revive(self, hosts: list[Host]) -> None:
+    def _revive(self, hosts: list[VirtualHost]) -> None:
         """Start the programs of the hosts that no other fault keeps down."""
         lasting = [one for one in self._faults if one.kind in ("crash", "stop") and one.ended == inf]
         for host in hosts:
@@ -298,7 +298,7 @@ class VirtualFaults(VirtualHosts):
             if not any(fault in others for others in self._suspensions.values()):
                 fault._expire()
 
-    def _impose(self, kind: str, hosts: list[Host], condition: Condition, text: str) -> ActiveFault:
+    def _impose(self, kind: str, hosts: list[VirtualHost], condition: Condition, text: str) -> ActiveFault:
         is_cut = "is_cut" in condition.attributes
 
         def undo() -> None:
@@ -313,7 +313,7 @@ class VirtualFaults(VirtualHosts):
             self._wires.changed()
         return fault
 
-    def _track(self, kind: str, hosts: Iterable[Host], undo: Callable[[], object]) -> ActiveFault:
+    def _track(self, kind: str, hosts: Iterable[VirtualHost], undo: Callable[[], object]) -> ActiveFault:
         # a with block may be left while the run is cleared away
         fault = super()._track(kind, hosts, lambda: self._scheduler.has_ended or undo())
         self._faults.append(fault)
@@ -326,14 +326,14 @@ class VirtualFaults(VirtualHosts):
         self.note("end: partition")
         super()._end_partition()
 
-    def _announce(self, fault: str, members: Iterable[Located]) -> list[Host]:
+    def _announce(self, fault: str, members: Iterable[Located]) -> list[VirtualHost]:
         if not (hosts := [self._host(member) for member in members]):
             raise SettingsError("members", "none given; name at least one member or address")
         self.note(f"{fault} {_listed(hosts)}")
         return hosts
 
 
-def _listed(hosts: Iterable[Host]) -> str:
+def _listed(hosts: Iterable[VirtualHost]) -> str:
     return ",".join(host.machine.name for host in hosts)
 
 

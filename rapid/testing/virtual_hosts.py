@@ -24,7 +24,7 @@ from rapid.settings import Settings
 from rapid.testing.engine.process import Machine, Process
 from rapid.testing.engine.scheduler import Scheduler
 from rapid.testing.engine.timeline import Entry, Timeline
-from rapid.testing.engine.wires import Host, Wires
+from rapid.testing.engine.wires import VirtualHost, Wires
 from rapid.testing.network import PORT, Located, Network, each_of
 from rapid.testing.programs import App, MemberProgram, Program
 from rapid.testing.remote import Remote
@@ -48,7 +48,7 @@ class VirtualHosts(Network):
             self._scheduler, Random(f"network {seed}"), epoch_ns, self._timeline.trace
         )
         self._test = self._wires.start_process(Machine(self._scheduler, "test", epoch_ns))
-        self._programs: dict[Host, Program] = {}
+        self._programs: dict[VirtualHost, Program] = {}
         self._files = ExitStack()
         self._folder: Path | None = None
         self._has_run = self._is_killing = False
@@ -199,24 +199,24 @@ class VirtualHosts(Network):
         program._spawn()
         return program
 
-    def _program(self, host: Host) -> Program:
+    def _program(self, host: VirtualHost) -> Program:
         if host not in self._programs:
             raise SettingsError(
                 "member", f"{host.machine.name} was not started by add(), start(), launch() or serve()"
             )
         return self._programs[host]
 
-    def _is_running(self, host: Host) -> bool:
+    def _is_running(self, host: VirtualHost) -> bool:
         return host in self._programs and not host.process.is_dead and self._programs[host]._is_running
 
-    def _locate_state(self, host: Host) -> Path:
+    def _locate_state(self, host: VirtualHost) -> Path:
         self._folder = self._folder or Path(self._files.enter_context(tempfile.TemporaryDirectory()))
         return self._folder / host.machine.name
 
-    def _address(self, host: Host) -> str:
+    def _address(self, host: VirtualHost) -> str:
         return f"{host.address}:{PORT}"
 
-    def _host(self, member: Located) -> Host:
+    def _host(self, member: Located) -> VirtualHost:
         if not self._has_run:
             self._require_running()
         if isinstance(member, str) and ":" not in member:
@@ -225,10 +225,10 @@ class VirtualHosts(Network):
                     return one
             if re.fullmatch(r"m\d+", member):
                 raise SettingsError("member", f"this network has no host {member}")
-        host: Host = super()._host(member)
+        host: VirtualHost = super()._host(member)
         return host
 
-    def _hosts(self, hosts: Hosts) -> list[Host]:
+    def _hosts(self, hosts: Hosts) -> list[VirtualHost]:
         return list(self._wires.hosts.values() if hosts is None else map(self._host, each_of(hosts)))
 
     def _caller(self) -> Process:

@@ -10,7 +10,7 @@ import pytest
 
 import rapid
 from rapid.locking import claims, grantor, route, service, table
-from rapid.locking.presence import Presence
+from rapid.locking.offer import LockOffer
 from rapid.overlay.member import LEVEL_0_3, NodeId, level_of
 from rapid.protocol.context import Context
 from rapid.protocol.membership import Membership
@@ -239,13 +239,13 @@ async def the_block_of_the_grantor_ends_under_a_slow_holder(stage, patch):
 async def a_holder_runs_an_earlier_release(stage, patch):
     plant(NodeId, "draw", lambda real: lambda rng, *_, **options: real(rng, LEVEL_0_3, **options))(patch)
     patch.setattr(Context, "_stating_level", lambda self, member: member)
-    patch.setattr(Presence, "_announce", announce_nothing)
+    patch.setattr(LockOffer, "_announce", announce_nothing)
     await a_block_ends_under_a_slow_holder(stage, patch)
 
 
 async def a_durable_holder_has_gone_back_to_an_earlier_release(stage, patch):
     patch.setattr(member_run, "state_level", lambda metadata: metadata)
-    patch.setattr(Presence, "_announce", announce_nothing)
+    patch.setattr(LockOffer, "_announce", announce_nothing)
     await a_block_ends_under_a_slow_holder(stage, patch, durable=True)
 
 
@@ -493,11 +493,11 @@ RULES = {
         plant(Claims, "_interrupt", lambda _: lambda self: None)),
     "absence": (a_block_ends_under_a_slow_holder, 2, TWO, plant(Claims, "close", lambda _: nothing)),
     "offer": (a_block_ends_under_a_slow_holder, 2, TWO,
-        plant(Presence, "_announce", lambda _: announce_nothing)),
+        plant(LockOffer, "_announce", lambda _: announce_nothing)),
     "offer-grantor": (the_block_of_the_grantor_ends_under_a_slow_holder, 2, TWO,
-        plant(Presence, "_announce", lambda _: announce_nothing)),
+        plant(LockOffer, "_announce", lambda _: announce_nothing)),
     "offer-own": (a_block_is_entered_while_the_last_offer_is_withdrawn, 2, TWO,
-        plant(Presence, "_is_announced_in", lambda _: lambda *_: True)),
+        plant(LockOffer, "_is_announced_in", lambda _: lambda *_: True)),
     "session-offer": (the_next_grantor_does_not_know_that_a_block_is_back, 30, TWO,
         plant(Claims, "follow", answer_any_session)),
     "survey-level": (a_holder_runs_an_earlier_release, 2, TWO,

@@ -13,7 +13,7 @@ import pytest
 from benchmarks.exclusive.intervals import overlaps
 from benchmarks.exclusive.record import JOB
 from benchmarks.exclusive.workers import MEMBER, Workers
-from rapid.bench.network import Host, Network, between, inbound, outbound
+from rapid.bench.network import NamespaceHost, Network, between, inbound, outbound
 
 pytestmark = [pytest.mark.network, pytest.mark.timeout(300)]
 
@@ -69,7 +69,7 @@ async def leader(workers: Workers) -> int:
     return number
 
 
-Cut = Callable[[list[Host], list[Host]], tuple[str, ...]]
+Cut = Callable[[list[NamespaceHost], list[NamespaceHost]], tuple[str, ...]]
 CUTS: dict[str, Cut] = {
     "both": between,
     "inbound": lambda struck, _: (inbound(*struck),),

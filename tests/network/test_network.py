@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 
 from rapid.bench.namespaces import Namespace
-from rapid.bench.network import Host, Network, between, inbound, outbound
+from rapid.bench.network import NamespaceHost, Network, between, inbound, outbound
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("rights")]
@@ -27,7 +27,7 @@ with Network(2) as network:
 """
 
 
-def received(sender: Host, receiver: Host, count: int = 1) -> int:
+def received(sender: NamespaceHost, receiver: NamespaceHost, count: int = 1) -> int:
     """How many of so many datagrams arrive."""
     with receiver.entered():
         inbox = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)

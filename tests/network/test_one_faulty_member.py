@@ -12,7 +12,7 @@ from contextlib import suppress
 
 import pytest
 
-from rapid.bench.network import Host, between
+from rapid.bench.network import NamespaceHost, between
 
 from .cluster import PORT, AgentCluster
 from .watch import Watch
@@ -48,7 +48,7 @@ async def begin() -> AsyncIterator[Begin]:
     """Starts a process on one of the hosts; its streams are the test's own."""
     begun: list[Process] = []
 
-    async def begin(host: Host, *arguments: str, stdout: int) -> Process:
+    async def begin(host: NamespaceHost, *arguments: str, stdout: int) -> Process:
         command = host.command(sys.executable, *arguments)
         process = await asyncio.create_subprocess_exec(*command, stdin=DEVNULL, stdout=stdout, stderr=DEVNULL)
         begun.append(process)

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from rapid.bench.deployment import HostError
-from rapid.bench.hosts.deployment import Host
+from rapid.bench.hosts.deployment import RemoteHost
 from rapid.bench.hosts.inventory import Login, is_ipv4
 from rapid.bench.hosts.link import Link, gather
 from rapid.bench.hosts.remote.worker import LEASE
@@ -28,10 +28,10 @@ class Connections:
     def __init__(self, logins: Sequence[Login]) -> None:
         self.logins = {login.name: login for login in logins}
         self._links: dict[str, Link] = {}
-        self._hosts: dict[str, Host] = {}
+        self._hosts: dict[str, RemoteHost] = {}
 
     @property
-    def hosts(self) -> list[Host]:
+    def hosts(self) -> list[RemoteHost]:
         """The hosts that are connected now, in the order of the inventory."""
         found = (self._hosts.get(name) for name in self.logins)
         return [host for host in found if host is not None and host.link.failure is None]
@@ -42,7 +42,7 @@ class Connections:
         cores, memory = sum(facts["cores"] for facts in machines), sum(facts["memory"] for facts in machines)
         return Capacity(len(self.hosts), cores, memory)
 
-    def connect(self) -> list[Host]:
+    def connect(self) -> list[RemoteHost]:
         """Start a worker on each host that has none, and return these hosts.
 
         Raises HostError, which names every host that failed.
@@ -80,7 +80,7 @@ class Connections:
                     file=sys.stderr,
                 )
 
-    def _start(self, names: Sequence[str]) -> list[Host]:
+    def _start(self, names: Sequence[str]) -> list[RemoteHost]:
         self._stop([name for name in names if name in self._links])
         for name in names:
             self._links[name] = Link(self.logins[name])
@@ -89,7 +89,7 @@ class Connections:
         }
         for name, reply in replies.items():
             if reply.exception() is None:
-                self._hosts[name] = Host(self._links[name], *reply.result().result)
+                self._hosts[name] = RemoteHost(self._links[name], *reply.result().result)
         gather(replies.values())
         return [self._hosts[name] for name in names]
 

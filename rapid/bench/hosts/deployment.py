@@ -34,7 +34,7 @@ _CLOCK_JUMP = 0.1
 
 
 @dataclass(slots=True, eq=False)
-class Host:
+class RemoteHost:
     """A host with a running worker. ``address`` is the IP address of its members."""
 
     link: Link
@@ -58,7 +58,7 @@ class _Handle:
 class RemoteAgent(AgentProcess):
     """A process on a host."""
 
-    def __init__(self, key: int, name: str, host: Host) -> None:
+    def __init__(self, key: int, name: str, host: RemoteHost) -> None:
         self.handle = _Handle(key)
         self.host = host
         super().__init__(cast("Process", self.handle), name)
@@ -86,7 +86,7 @@ class RemoteDeployment:
 
     data = Path("data")
 
-    def __init__(self, hosts: Sequence[Host], label: str) -> None:
+    def __init__(self, hosts: Sequence[RemoteHost], label: str) -> None:
         self.fleet = self._fleet = _RemoteFleet()
         self.at_once = AT_ONCE * len(hosts)
         self.hosts: list[HostRecord] = []
@@ -94,8 +94,8 @@ class RemoteDeployment:
         self._label = label
         self._links = [host.link for host in hosts]
         self._boot = describe()["boot"]
-        self._clocks: dict[Host, Clock] = {}
-        self._placed: dict[str, Host] = {}
+        self._clocks: dict[RemoteHost, Clock] = {}
+        self._placed: dict[str, RemoteHost] = {}
         self._agents: list[RemoteAgent] = []
         self._problems: list[str] = []
         self._task: asyncio.Task[object] | None = None
@@ -179,8 +179,8 @@ class RemoteDeployment:
     def host_of(self, agent: AgentProcess) -> str:
         return self._agents[agent.process.pid].host.name
 
-    def _keys_by_host(self, agents: Sequence[AgentProcess]) -> dict[Host, list[int]]:
-        keys: dict[Host, list[int]] = {host: [] for host in self._hosts}
+    def _keys_by_host(self, agents: Sequence[AgentProcess]) -> dict[RemoteHost, list[int]]:
+        keys: dict[RemoteHost, list[int]] = {host: [] for host in self._hosts}
         for agent in agents:
             keys[self._agents[agent.process.pid].host].append(agent.process.pid)
         return keys
@@ -193,7 +193,7 @@ class RemoteDeployment:
                 host.link.post(method, keys=keys, at=at + self._clocks[host].offset, **arguments)
         return at
 
-    def _forward(self, loop: asyncio.AbstractEventLoop, host: Host, event: Event) -> None:
+    def _forward(self, loop: asyncio.AbstractEventLoop, host: RemoteHost, event: Event) -> None:
         """Pass an event from a link's thread to the run's loop."""
         action: Callable[[], None] = partial(self._take, host, event)
         if event["event"] == "alive":
@@ -210,7 +210,7 @@ class RemoteDeployment:
             self._task.cancel()
             self._task = None
 
-    def _take(self, host: Host, event: Event) -> None:
+    def _take(self, host: RemoteHost, event: Event) -> None:
         agent = self._agents[event["key"]]
         if event["event"] == "exit":
             agent.last_words.extend(event["errors"])
@@ -235,7 +235,7 @@ class RemoteDeployment:
                 shift = after.offset - before.offset
                 self._problems.append(f"host {host.name}: its clock jumped by {shift:+.2f} s")
 
-    def _record(self, host: Host, error: float, late: float) -> HostRecord:
+    def _record(self, host: RemoteHost, error: float, late: float) -> HostRecord:
         facts = host.facts
         memory = f"{facts['memory'] / 2**30:.0f} GiB"
         machine = f"{facts['cpu']}, {facts['cores']} cores, {memory}, Linux {facts['kernel']}"

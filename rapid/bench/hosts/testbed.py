@@ -15,7 +15,7 @@ from pathlib import Path
 from rapid.bench.deployment import HostError
 from rapid.bench.hosts.bundle import PLACEHOLDER, Bundle, pack
 from rapid.bench.hosts.connections import Capacity, Connections
-from rapid.bench.hosts.deployment import Host, RemoteDeployment
+from rapid.bench.hosts.deployment import RemoteDeployment, RemoteHost
 from rapid.bench.hosts.inventory import read_inventory
 from rapid.bench.hosts.link import gather
 from rapid.bench.hosts.playbook import run_playbook
@@ -94,7 +94,7 @@ class RemoteTestbed:
         for line in problems:
             print(f"rapid bench: logs are missing: {line}", file=sys.stderr)
 
-    def _install(self, hosts: Sequence[Host]) -> None:
+    def _install(self, hosts: Sequence[RemoteHost]) -> None:
         _announce(f"installing on {_count(hosts)}")
         bundles = {host: self._bundle_for(host) for host in hosts}
         # beside the archive and its content, compiled files may take as much room again
@@ -109,7 +109,7 @@ class RemoteTestbed:
             for host, bundle in bundles.items()
         )
 
-    def _bundle_for(self, host: Host) -> Bundle:
+    def _bundle_for(self, host: RemoteHost) -> Bundle:
         platform = Platform.of(host.facts)
         if platform not in self._bundles:
             scratch = Path(tempfile.mkdtemp(dir=self._scratch))
@@ -120,7 +120,7 @@ class RemoteTestbed:
             self.missing |= {peer: f"host {host.name}: {cause}" for peer, cause in bundle.missing.items()}
         return self._bundles[platform]
 
-    def _transfer(self, playbook: str, files: Mapping[Host, Path]) -> None:
+    def _transfer(self, playbook: str, files: Mapping[RemoteHost, Path]) -> None:
         """Run a playbook that copies one file to or from each of these hosts."""
         if not files:
             return
@@ -169,7 +169,7 @@ def open_hosts(
             testbed.fetch_logs(logs)
 
 
-def survey(inventory: Path) -> Capacity:
+def measure_capacity(inventory: Path) -> Capacity:
     """Return the size of an inventory, and install nothing. Raises RapidError if a host is unusable."""
     with closing(Connections(read_inventory(inventory))) as connections:
         connections.connect()

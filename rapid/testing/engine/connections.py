@@ -14,7 +14,7 @@ from rapid.testing.streams import BROKEN, EOF, Server, Stream
 from rapid.transport.grpc_options import Options
 
 if TYPE_CHECKING:
-    from rapid.testing.engine.wires import Host
+    from rapid.testing.engine.wires import VirtualHost
 
 WINDOW = 65535
 """Bytes that may be unread in one direction, unless the receiver's options allow more."""
@@ -33,7 +33,11 @@ class Pipe:
     """One direction of a connection. It loses and reorders no frame: a cut or lossy link delays them."""
 
     def __init__(
-        self, source: Host, target: Host, arrived: Callable[[Any], None], changed: Callable[[], None]
+        self,
+        source: VirtualHost,
+        target: VirtualHost,
+        arrived: Callable[[Any], None],
+        changed: Callable[[], None],
     ) -> None:
         self.window = WINDOW
         self.last_arrival = source.wires.scheduler.now
@@ -198,7 +202,7 @@ class Connection(Stream):
     _requests: Pipe
     _responses: Pipe
 
-    def __init__(self, host: Host, peer: Host | None, port: int, options: Options) -> None:
+    def __init__(self, host: VirtualHost, peer: VirtualHost | None, port: int, options: Options) -> None:
         super().__init__()
         self._host, self._peer, self._port = host, peer or host, port
         self._exists = peer is not None
@@ -227,7 +231,7 @@ class Connection(Stream):
 
     # faults
 
-    def reset(self, host: Host) -> None:
+    def reset(self, host: VirtualHost) -> None:
         """End the connection if it belongs to the process that was killed on this host."""
         if host is self._host:
             self._requests.shut(drop=host.is_off or self._server is None)
@@ -251,7 +255,7 @@ class Connection(Stream):
             self._await_ping(self._options, self._responses, self._requests, host)
             self._await_ping(self._server.options, self._requests, self._responses, peer)
 
-    def _await_ping(self, options: dict[str, int], inward: Pipe, outward: Pipe, host: Host) -> None:
+    def _await_ping(self, options: dict[str, int], inward: Pipe, outward: Pipe, host: VirtualHost) -> None:
         scheduler, outage = self._wires.scheduler, self._outage
         interval, timeout = (options[f"grpc.keepalive_{name}_ms"] / 1000 for name in ("time", "timeout"))
 

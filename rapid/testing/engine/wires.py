@@ -45,10 +45,10 @@ class Link:
 class Condition:
     """Attributes for some links. Where conditions overlap, the latest one with an attribute decides it."""
 
-    covers: Callable[[Host, Host], bool]
+    covers: Callable[[VirtualHost, VirtualHost], bool]
     attributes: dict[str, object]
 
-    def apply(self, source: Host, target: Host, link: Link) -> None:
+    def apply(self, source: VirtualHost, target: VirtualHost, link: Link) -> None:
         if self.covers(source, target):
             for name, value in self.attributes.items():
                 setattr(link, name, value)
@@ -58,7 +58,7 @@ class Circuit(Protocol):
     """A connection between two hosts, as faults see it."""
 
     def reconsider(self) -> None: ...
-    def reset(self, host: Host) -> None: ...
+    def reset(self, host: VirtualHost) -> None: ...
 
 
 class Wires:
@@ -71,19 +71,21 @@ class Wires:
         self.random = random
         self.epoch_ns = epoch_ns
         self.trace = trace
-        self.hosts: dict[str, Host] = {}
+        self.hosts: dict[str, VirtualHost] = {}
         self.processes: list[Process] = []
         """All that ever ran."""
         self.connections: dict[Circuit, None] = {}
         self._conditions: list[Condition] = []
-        self.links: dict[tuple[Host, Host], Link] = {}
-        self._side_of: dict[Host, int] = {}
+        self.links: dict[tuple[VirtualHost, VirtualHost], Link] = {}
+        self._side_of: dict[VirtualHost, int] = {}
         self._numbers = itertools.count(1)
         # addresses decide the rings and the owners, so each seed has others
         self._first = _FIRST_ADDRESS + (random.getrandbits(16) << 8)
 
-    def add_host(self, name: str | None = None) -> Host:
-        host = Host(self, str(IPv4Address(self._first + len(self.hosts))), name or f"m{next(self._numbers)}")
+    def add_host(self, name: str | None = None) -> VirtualHost:
+        host = VirtualHost(
+            self, str(IPv4Address(self._first + len(self.hosts))), name or f"m{next(self._numbers)}"
+        )
         self.hosts[host.address] = virtual_hosts[host.address] = host
         return host
 
@@ -92,7 +94,7 @@ class Wires:
         self.processes.append(process)
         return process
 
-    def link(self, source: Host, target: Host) -> Link:
+    def link(self, source: VirtualHost, target: VirtualHost) -> Link:
         if (link := self.links.get((source, target))) is None:
             link = self.links[source, target] = Link()
             for condition in self._conditions:
@@ -113,12 +115,12 @@ class Wires:
                 for other in self._conditions:
                     other.apply(source, target, link)
 
-    def divide(self, side_of: dict[Host, int]) -> None:
+    def divide(self, side_of: dict[VirtualHost, int]) -> None:
         """Replace the partition. Hosts without a side share one."""
         self._side_of = side_of
         self.changed()
 
-    def is_routed(self, source: Host, target: Host) -> bool:
+    def is_routed(self, source: VirtualHost, target: VirtualHost) -> bool:
         """Whether packets get from one host to another now."""
         side_of = self._side_of
         return (
@@ -144,7 +146,7 @@ class Wires:
         return host.boot()
 
 
-class Host:
+class VirtualHost:
     """One address, with its machine and the process that runs there."""
 
     def __init__(self, wires: Wires, address: str, name: str) -> None:

@@ -21,7 +21,7 @@ from pathlib import Path
 import yaml
 
 from rapid.bench.checkout import ROOT
-from rapid.bench.network import Host, Network
+from rapid.bench.network import NamespaceHost, Network
 from tests.bench.fakes import RUN
 from tests.support import waiting
 
@@ -79,7 +79,9 @@ def create_key(file: Path) -> str:
 class Server:
     """One host. Its SSH server is its first process, so killing that kills all the others."""
 
-    def __init__(self, name: str, host: Host, directory: Path, openssh: Path, authorized: str) -> None:
+    def __init__(
+        self, name: str, host: NamespaceHost, directory: Path, openssh: Path, authorized: str
+    ) -> None:
         self.name, self.host, self.directory = name, host, directory
         self._openssh = openssh
         self._process: subprocess.Popen[bytes] | None = None
@@ -165,7 +167,7 @@ class Server:
             return probe.connect_ex((self.host.address, 22)) == 0
 
 
-def processes_in(host: Host) -> dict[int, str]:
+def processes_in(host: NamespaceHost) -> dict[int, str]:
     """Return the command line of each process in a network namespace."""
     wanted, found = os.readlink(host.path), {}
     for process in Path("/proc").glob("[0-9]*"):

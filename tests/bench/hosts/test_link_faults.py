@@ -14,7 +14,7 @@ import pytest
 from rapid.agent.fleet import Fleet
 from rapid.bench.deployment import LocalDeployment
 from rapid.bench.hosts.remote.packet_filter import PacketFilter
-from rapid.bench.network import Direction, Host, Network, inbound, outbound
+from rapid.bench.network import Direction, NamespaceHost, Network, inbound, outbound
 
 pytestmark = pytest.mark.many_hosts
 
@@ -26,7 +26,7 @@ PAIRS = list(itertools.permutations(NAMES, 2))
 class Members:
     """The sockets of three members. Each listens on one port, and has connected to both others."""
 
-    def __init__(self, stack: ExitStack, places: list[tuple[Host, str]], group: int) -> None:
+    def __init__(self, stack: ExitStack, places: list[tuple[NamespaceHost, str]], group: int) -> None:
         self._stack, self._group = stack, group
         self._hosts = {name: host for name, (host, _) in zip(NAMES, places, strict=True)}
         self._datagrams, listeners = {}, {}

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from rapid.views.view import View
 
 
-class Presence:
+class LockOffer:
     """Announces an inactive offer for the grantor's singleton, and passes on only the views that show it.
 
     The singleton withdraws its own offer while holders may still clean up. This one stays until the block is
