@@ -300,7 +300,7 @@ class JoinAttempt:
     def _follow(self, reply: JoinReply, asked: Asked | None, now: float) -> Outcome | None:
         """Act on the status of another process' reply."""
         if reply.status in ADMITTING and reply.cluster_id:
-            if self._postpones(asked, reply.cluster_id):
+            if self._is_behind(reply) or self._postpones(asked, reply.cluster_id):
                 self._ask_next_now(now)
             else:
                 self._ask_observers(reply, reply.cluster_id, now)
@@ -330,6 +330,14 @@ class JoinAttempt:
             self._enter(Observed(min(phase.until, now + pause)), now)
         else:
             self._schedule(now, now)
+
+    def _is_behind(self, reply: JoinReply) -> bool:
+        """Return whether a member has an older version than another one, whose observers were asked.
+
+        That version admits nobody. Following it would also cost the node id that the later one may admit.
+        """
+        is_other = reply.sender != self.contact and reply.cluster_id == self.cluster_id
+        return is_other and reply.version < self.version
 
     def _postpones(self, asked: Asked | None, cluster_id: ClusterId) -> bool:
         """Defer a member of another cluster to the end of the round, and return whether it was deferred.

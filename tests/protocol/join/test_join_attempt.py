@@ -222,6 +222,19 @@ def test_lost_requests_to_observers_are_repeated() -> None:
     assert joiner.member.node_id == NodeId(b"0" * 16), "no version was missed"
 
 
+def test_a_seed_that_is_behind_does_not_cost_the_joiner_the_node_id_that_may_be_admitted() -> None:
+    joiner = JoinerHarness(at(1), at(2))
+    joiner.seeds[at(1)] = saying(JoinStatus.SAFE_TO_JOIN, at(1), 12)
+    joiner.run(2.0)
+    member = joiner.member
+    del joiner.seeds[at(1)]
+    joiner.seeds[at(2)] = saying(JoinStatus.SAFE_TO_JOIN, at(2), 10)
+    joiner.run(10.0)
+    assert at(2) in {seed for _, seed in joiner.asked}
+    assert joiner.member == member
+    assert {one.version for _, _, one in joiner.sent if isinstance(one, ObserveRequest)} == {12}
+
+
 def test_a_joiner_that_missed_a_version_takes_a_new_node_id() -> None:
     joiner = JoinerHarness(at(1))
     ids = set()
