@@ -75,7 +75,8 @@ async def lose(fraction, workers, members):
 async def replace_all_beside_a_bad_link(workers, members):
     """Each member is the grantor in turn, and one of them cannot reach a bystander. The link stays cut."""
     network = workers.network
-    bystander = await network.add(votes=False)
+    # enough of them that one link stays below the low watermark, and removes nobody
+    bystander, *_ = [await network.add() for _ in range(5)]
     network.cut(members[0], bystander)
     network.cut(bystander, members[0])
     for member in members[1:]:
