@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from benchmarks.paper.page import split, tabulate
+from benchmarks.paper.page import datastore, discovery
 from benchmarks.paper.plan import OURS
 from benchmarks.paper.results import Results, label
 from benchmarks.paper.tables import Figure, Table
@@ -126,22 +126,15 @@ def _spectrum(results: Results) -> Table:
 
 
 def _datastore(results: Results) -> Table:
-    title = "A transaction platform with a black hole between its serialiser and one server"
-    columns = {"throughput, % of before": "kept_percent", "changes of serialiser": "serialiser_changes"}
-    table = tabulate(title, "system", split(results.where(experiment="datastore"), "{system}"), columns)
+    table = datastore(results)
+    table.title = "A transaction platform with a black hole between its serialiser and one server"
     table.rows[:0] = [["Rapid (paper)", "100", "0"], ["gossip failure detector (paper)", "68", NOTHING]]
     return table
 
 
 def _discovery(results: Results) -> Table:
-    title = "Service discovery with nginx, when a fifth of the backends fail (figure 13)"
-    columns = {
-        "reloads": "reloads",
-        "last reload, s": "last_reload_seconds",
-        "failed requests": "failed_requests",
-        "99th percentile after the failure, ms": "p99_after_ms",
-    }
-    table = tabulate(title, "system", split(results.where(experiment="discovery"), "{system}"), columns)
+    table = discovery(results)
+    table.title = "Service discovery with nginx, when a fifth of the backends fail (figure 13)"
     table.rows.insert(0, ["Rapid (paper)", "1", NOTHING, NOTHING, NOTHING])
     table.rows.insert(1, ["Serf (paper)", "several", NOTHING, NOTHING, "spikes"])
     return table

@@ -227,6 +227,24 @@ def torchrun(results: Results) -> Table:
     return table
 
 
+def discovery(results: Results) -> Table:
+    """Return how nginx fares behind each system when a fifth of the backends are killed."""
+    columns = {
+        "reloads": "reloads",
+        "last reload, s": "last_reload_seconds",
+        "failed requests": "failed_requests",
+        "99th percentile after the failure, ms": "p99_after_ms",
+    }
+    rows = split(results.where(experiment="discovery"), "{system}")
+    return tabulate("Service discovery", "system", rows, columns)
+
+
+def datastore(results: Results) -> Table:
+    """Return how a transaction platform fares when the link between its serialiser and one server is cut."""
+    columns = {"throughput, % of before": "kept_percent", "changes of serialiser": "serialiser_changes"}
+    return tabulate("Data store", "system", split(results.where(experiment="datastore"), "{system}"), columns)
+
+
 def growth(results: Results) -> Table:
     """Return the simulated bootstrap and crash at each size. A dash means not in time."""
     header = ["members", "bootstrap, s", "with five voters", "crash of ten, s", "with five voters"]
@@ -255,5 +273,7 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "locks": locks,
     "placement": placement,
     "torchrun": torchrun,
+    "discovery": discovery,
+    "datastore": datastore,
     "growth": growth,
 }

@@ -23,6 +23,7 @@ _LABELS = {
     "rapid-voters": "rapid, five voters",
     "rapid-release": "0.1.0",
     "rapid-0.2.0": "0.2.0",
+    "rapid-0.3.0": "0.3.0",
     "zookeeper": "ZooKeeper",
 }
 
