@@ -16,6 +16,7 @@ from math import inf
 from pathlib import Path
 from statistics import median
 
+from rapid.deprecated.moved import MODULES
 from tests.availability.membership import WAIT
 from tests.availability.tell import STORIES
 from tests.compat.releases import COMMITS
@@ -41,7 +42,18 @@ def export(version):
         files.extractall(folder, filter="data")
     if (folder / "rapid/testing/virtual_network.py").exists():
         shutil.copytree(ROOT / "rapid/testing", folder / "rapid/testing", dirs_exist_ok=True)
+        use_former_paths(folder)
     return folder
+
+
+def use_former_paths(folder):
+    """Have the kit import each module that has moved from where this release has it."""
+    former = {new: old for old, new in MODULES.items() if (folder / f"{old.replace('.', '/')}.py").exists()}
+    for file in (folder / "rapid/testing").rglob("*.py"):
+        text = re.sub(
+            r"(?<=from )rapid[\w.]+", lambda found: former.get(found[0], found[0]), file.read_text()
+        )
+        file.write_text(text)
 
 
 def run(folder, names, seeds):

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from rapid.testing import virtual
-from tests.availability.__main__ import main
+from tests.availability.__main__ import main, use_former_paths
 from tests.availability.tell import tell
 from tests.worlds.availability import measure
 
@@ -46,6 +46,14 @@ async def test_the_member_beside_an_isolated_majority_is_not_healthy(network) ->
     network.isolate(a, b)
     await network.until(lambda: a.view.size == 2)
     assert measure(network, healed=False).evictions == 0
+
+
+def test_the_kit_imports_a_moved_module_from_where_the_release_has_it(tmp_path) -> None:
+    for file in ("rapid/runtime/environment.py", "rapid/testing/kit.py"):
+        (kit := tmp_path / file).parent.mkdir(parents=True)
+        kit.write_text("from rapid.runtime.services.environment import a\nfrom rapid.grpc_import import b")
+    use_former_paths(tmp_path)
+    assert kit.read_text() == "from rapid.runtime.environment import a\nfrom rapid.grpc_import import b"
 
 
 @pytest.mark.verify
