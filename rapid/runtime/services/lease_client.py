@@ -63,7 +63,7 @@ class LeaseClient:
     """
 
     def __init__(self, member: RunningMember, feed: Feed, settings: Settings, *, idle: bool = False) -> None:
-        self.clock = member.environment.clock
+        self.clock: Callable[[], float] = member.environment.clock
         self.durations: Durations = Durations(settings.lease)
         self.until: float = -inf
         """When the lease ends that every holder may rely on."""
