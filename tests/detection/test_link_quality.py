@@ -235,3 +235,98 @@ def test_what_is_no_degraded_network(late, times, now):
         for subject in OTHERS[:late]:
             links.heard(subject, at, resent=True)
     assert not links.is_degraded(now)
+
+
+@pytest.mark.parametrize(
+    ("subjects", "late", "stays"), [(3, 1, True), (8, 1, False), (8, 2, True), (9, 2, True)]
+)
+def test_the_network_stays_degraded_while_a_quarter_answer_late(subjects, late, stays):
+    links, everyone = watched(subjects - 1, interval=0.5), [ONE, *OTHERS[: subjects - 1]]
+    for now in (1.0, 2.0):
+        answer(links, everyone, at=now, late=True)
+    assert links.is_degraded(2.0)
+    answer(links, everyone[:late], at=10.0, late=True)
+    assert links.is_degraded(2.0 + MEMORY * 0.5) is stays
+
+
+@pytest.mark.parametrize("recovers", OTHERS[:2], ids=["after a miss", "after a late answer"])
+def test_trouble_counts_for_one_window_of_probes(recovers):
+    links = watched()
+    miss(links, OTHERS[:1], 1)
+    answer(links, OTHERS[1:2], late=True)
+    for _ in range(WINDOW):
+        assert links.is_noisy(2.0)
+        links.record(recovers, 1.0, answered=True)
+    assert not links.is_noisy(2.0)
+
+
+@pytest.mark.parametrize(("reported_at", "noisy"), [(3.4, True), (3.5, False)])
+def test_the_misses_before_a_report_are_counted_in_probe_intervals(reported_at, noisy):
+    links = watched(interval=0.5)
+    answer(links, OTHERS, late=True)
+    answer(links, OTHERS, 2)
+    assert links.is_noisy(4.0, reported_at=reported_at) is noisy
+
+
+def test_a_calm_leaves_nothing_of_the_earlier_noise():
+    links = watched()
+    answer(links, OTHERS, 2, late=True)
+    answer(links, [ONE], CALM)
+    miss(links, [ONE], 1)
+    assert not links.is_noisy(2.0, ONE)
+
+
+def test_the_trouble_of_a_subject_is_no_noise_that_excuses_it():
+    links = watched(1)
+    miss(links, [ONE], 2, answer_at=1.0)
+    assert links.is_worse(ONE, 2.0)
+    assert not links.explains(ONE, 2.0, 2.0)
+
+
+@pytest.mark.parametrize("is_heard", [False, True])
+def test_an_answer_begins_the_count_of_refusals_at_zero(is_heard):
+    links = watched()
+    miss(links, OTHERS, 2, answer_at=1.0)
+    links.heard(ONE, 1.0, resent=False) if is_heard else links.record(ONE, 1.0, answered=True)
+    for _ in range(REFUSALS):
+        assert not links.is_worse(ONE, 2.0)
+        links.refused(ONE)
+    assert links.is_worse(ONE, 2.0)
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_a_subject_recovers_only_by_the_answers_after_its_failure(is_refused):
+    links = watched()
+    links.refused(ONE) if is_refused else miss(links, [ONE], 1)
+    for _ in range(RECOVERED_AFTER):
+        assert links.is_worse(ONE, 2.0)
+        answer(links, [ONE])
+    assert not links.is_worse(ONE, 2.0)
+
+
+@pytest.mark.parametrize("lates", [(False, False, True), (False, True, False)])
+def test_only_the_last_answer_of_a_recovered_subject_must_be_in_time(lates):
+    links = watched()
+    miss(links, OTHERS, 1, answer_at=1.0)
+    miss(links, [ONE], 8)
+    for late in lates:
+        answer(links, [ONE], late=late)
+    assert links.explains(ONE, 2.0, 2.0) is not lates[-1]
+
+
+@pytest.mark.parametrize(("good", "explains"), [(2, True), (3, False)])
+def test_the_best_third_of_eight_subjects_ends_with_the_third(good, explains):
+    links = watched()
+    miss(links, OTHERS[:good], 1, answer_at=1.0)
+    miss(links, OTHERS[good:], 2, answer_at=1.0)
+    miss(links, [ONE], 4)
+    assert links.explains(ONE, 2.0, 2.0) is explains
+
+
+def test_trouble_that_rises_by_degrees_sets_no_group_apart():
+    links = watched()
+    answer(links, OTHERS[:1], late=True)
+    miss(links, OTHERS[1:2], 1, answer_at=1.0)
+    miss(links, OTHERS[2:], 2, answer_at=1.0)
+    miss(links, [ONE], 4)
+    assert not links.is_worse(ONE, 2.0)

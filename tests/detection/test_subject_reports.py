@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from rapid.detection.alert import Alert, Status
+from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports
 from rapid.overlay.configuration import Configuration
@@ -102,3 +102,17 @@ def test_a_removal_is_a_departure_when_more_than_half_of_its_rings_report_one(
     cut = detector.propose()
     assert cut is not None
     assert [removal.left for removal in cut.removed] == [left]
+
+
+def test_a_subject_is_refusing_while_the_last_reports_on_enough_rings_say_so() -> None:
+    case = Case()
+
+    def is_refusing_after(rings: range, status: Status, reason: AlertReason, revision: int = 0) -> bool:
+        for ring in rings:
+            case.detector.add(Alert(case.observers[ring], case.subject, status, 1 << ring, reason, revision))
+        return case.reports in case.detector.refusing
+
+    assert not is_refusing_after(range(L, 2 * L - 1), Status.DOWN, AlertReason.REFUSED)
+    assert is_refusing_after(range(2 * L - 1, 2 * L), Status.DOWN, AlertReason.REFUSED)
+    assert is_refusing_after(range(2 * L, 2 * L + 1), Status.DOWN, AlertReason.UNSTATED)
+    assert not is_refusing_after(range(L, L + 1), Status.WITHDRAWN, AlertReason.REFUSED, 1)

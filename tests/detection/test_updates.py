@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rapid.detection.alert import Alert, Status
-from rapid.detection.cut_detector import CutDetector
+from rapid.detection.cut_detector import FEW_MEMBERS, CutDetector
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
@@ -224,3 +224,18 @@ def test_failures_of_the_fleet_are_no_reason_for_an_epoch_reset() -> None:
     cut = detector.propose()
     assert cut is not None
     assert cut.size == 0, "two of three voters have failed: the reports are out of date"
+
+
+@pytest.mark.parametrize(
+    ("size", "status", "passes"),
+    [(FEW_MEMBERS, Status.LEAVING, True), (FEW_MEMBERS + 1, Status.LEAVING, False), (5, Status.DOWN, False)],
+)
+def test_in_a_hurry_one_report_suffices_for_a_leave_from_a_small_cluster(
+    size: int, status: Status, passes: bool
+) -> None:
+    view = configuration(size)
+    subject, detector = view.members[0], CutDetector(view, H, L)
+    detector.add(Alert(view.observers(subject.endpoint)[0], subject, status, 1))
+    assert (detector.propose(), detector.has_routine_changes) == (None, passes)
+    detector.hurry()
+    assert (detector.propose() is not None) is passes

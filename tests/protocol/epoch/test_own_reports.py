@@ -125,3 +125,19 @@ def test_a_forged_revision_cannot_use_up_the_revisions(revision: int, adopted: b
     own = OwnReports(ME)
     own.adopt(Alert(ME, OTHER, Status.DOWN, 1, revision=revision), 1)
     assert own.withdraw(OTHER).revision == (revision + 1 if adopted else 1)
+
+
+def test_a_member_knows_when_all_of_its_subjects_are_silent() -> None:
+    own = OwnReports(ME)
+    down(own, 0b11, 0.0)
+    own.make(JOINER, Status.DOWN, 0b100, AlertReason.REFUSED, 0.0)
+    assert (own.find_all_silent(2), own.find_all_silent(3)) == ([OTHER.endpoint], [])
+
+
+def test_an_objection_stands_until_the_member_reports_the_subject_itself() -> None:
+    own = OwnReports(ME)
+    assert not own.objects(OTHER.endpoint)
+    own.withdraw(OTHER, objected=0b1)
+    assert own.objects(OTHER.endpoint)
+    down(own, 0b1, 0.0)
+    assert not own.objects(OTHER.endpoint)

@@ -7,12 +7,12 @@ from math import inf
 
 import pytest
 
-from rapid.detection.alert import Alert, Status
+from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member
-from rapid.protocol.epoch.reinforcement import UNOPPOSED, UNOPPOSED_IN_NOISE, Reinforcement
+from rapid.protocol.epoch.reinforcement import REFUSAL_WAIT, UNOPPOSED, UNOPPOSED_IN_NOISE, Reinforcement
 from rapid.settings import Settings
 from tests.protocol.builders import configuration
 from tests.protocol.fakes import named
@@ -26,8 +26,8 @@ ALL = (1 << LAN.k) - 1
 class Watched:
     """Ten members, and what one of them does about those that are unstable."""
 
-    def __init__(self, is_noisy=None) -> None:
-        self.view = configuration(10)
+    def __init__(self, is_noisy=None, size: int = 10) -> None:
+        self.view = configuration(size)
         self.detector = CutDetector(self.view, LAN.h, LAN.l)
         self.stats = Counter[str]()
         self.reinforcement = Reinforcement(self.detector, TIMEOUT, self.stats, is_noisy)
@@ -217,3 +217,39 @@ def test_an_expired_member_is_not_removed_once_a_single_observer_is_left_to_repo
     watched.wake(TIMEOUT)
     assert watched.detector.propose() is None
     assert watched.stats["reports_suppressed"] == 6
+
+
+@pytest.mark.parametrize("noisy", [False, True])
+def test_in_noise_members_that_refuse_connections_expire_soon_after_the_last_refusal(noisy: bool) -> None:
+    asked = []
+    watched = Watched(lambda *arguments: asked.append(arguments) or noisy, size=60)
+    for number, now in ((1, 1.0), (2, 1.25)):
+        watched.detector.add(
+            Alert(None, watched.view.member(at(number)), Status.DOWN, ALL >> 5, AlertReason.REFUSED)
+        )
+        watched.reinforcement.watch(now)
+        watched.reinforcement.on_refusal(now)
+    due = watched.reinforcement.due
+    assert due == 1.25 + REFUSAL_WAIT * TIMEOUT
+    watched.wake(due)
+    assert asked == [(due, at(1), -inf), (due, at(2), -inf)]
+    assert (watched.stats["unstable_subjects_expired"], len(watched.detector.unstable)) == (
+        (2, 0) if noisy else (0, 2)
+    )
+    assert watched.reinforcement.due == 1.0 + TIMEOUT
+
+
+def test_among_older_releases_a_refusal_shortens_no_wait() -> None:
+    watched = Watched()
+    watched.reinforcement.on_refusal(1.0)
+    assert watched.reinforcement.due == inf
+
+
+def test_a_review_asks_for_the_noise_since_the_subject_became_unstable() -> None:
+    asked = []
+    watched = Watched(lambda *arguments: asked.append(arguments))
+    watched.report(1, ALL >> 5)
+    watched.reinforcement.watch(1.0)
+    watched.wake(1.0 + TIMEOUT)
+    assert asked == [(1.0 + TIMEOUT, at(1), 1.0)]
+    assert watched.reinforcement.unstable_since((at(1), watched.view.member(at(1)).node_id)) == 1.0

@@ -201,3 +201,31 @@ def test_one_round_teaches_the_keeper_all_voters_that_are_silent() -> None:
     kept.grant(*(set(first) - dead), number=number, now=20.0)
     kept.grant(*(set(queried(kept.keeper.wake(kept.keeper.due))) - dead), number=number, now=20.1)
     assert len(set(queried(kept.keeper.request(kept.me, 2, 21.0))) - dead) == classic_quorum(13)
+
+
+@pytest.mark.parametrize(("has_answered", "is_new"), [(False, True), (True, True), (False, False)])
+def test_a_joiner_that_has_missed_the_query_gets_it_again_once(has_answered: bool, is_new: bool) -> None:
+    kept = Kept(5, 1)
+    joiner = named(5).endpoint
+    kept.keeper = LeaseKeeper(kept.me, kept.view, T, 100, [joiner] * is_new)
+    kept.keeper.request(kept.one, 1, 0.0)
+    if has_answered:
+        kept.grant(joiner, number=101, now=0.0, released=False)
+    assert asked(kept.keeper.request(joiner, 1, 0.01)) == [joiner] * (is_new and not has_answered)
+    assert asked(kept.keeper.request(joiner, 2, 0.02)) == []
+
+
+@pytest.mark.parametrize(
+    ("is_first", "after", "asks_all"), [(False, 0.51, True), (False, 0.49, False), (True, 0.51, False)]
+)
+def test_a_stand_in_asks_many_voters_in_its_first_round(is_first: bool, after: float, asks_all: bool) -> None:
+    first = Kept().view.voters.index(Kept().view.first_voter)
+    kept = Kept(at=first if is_first else first - 1)
+    kept.settled()
+    assert len(asked(kept.keeper.request(kept.one, 2, after * T))) == (9 if asks_all else 5 + SPARE)
+
+
+def test_a_keeper_without_a_vote_asks_only_voters() -> None:
+    view = Kept(5, 4).view
+    keeper = LeaseKeeper(named(8).endpoint, view, T, 100)
+    assert sorted(asked(keeper.request(named(7).endpoint, 1, 0.0))) == sorted(view.voters)

@@ -13,7 +13,8 @@ from rapid.overlay.cut import Cut
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.leasing import Leasing
-from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest
+from rapid.protocol.lease.own_lease import RETRY_AFTER
+from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest, Probe
 from rapid.protocol.outputs import LeaseRenewed, Notify, Output, Rejected, Send
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
@@ -169,3 +170,41 @@ def test_a_member_takes_no_lease_while_it_needs_a_new_view(reason: str | None) -
         holder.context.absence.record_gap()
     holder.hears(Lease(holder.keeper, HERE, 7, number, 0.0, settled=True, installed=True), 0.1)
     assert (holder.context.lease.until > 0.1) == (reason is None)
+
+
+@pytest.mark.parametrize(
+    ("keeps", "is_request", "tells"), [(False, True, True), (True, True, False), (False, False, False)]
+)
+def test_a_further_keeper_tells_its_version_to_a_member_that_is_behind(keeps, is_request, tells) -> None:
+    holder = Holder(keeps=keeps)
+    holder.context.install(holder.view)
+    holder.context.gossip = holder.epoch.gossip
+    behind = next(one for one in holder.view.endpoints if one != holder.me)
+    for sender in (behind, at(99)):
+        holder.leasing.on_late((LeaseRequest if is_request else LeaseQuery)(sender, HERE, 6, 5, LAN.lease))
+    sent = [(one.to, type(one.message)) for one in holder.context.outbox.drain()]
+    assert sent == [(behind, Probe)] * tells
+
+
+def test_a_member_without_a_vote_stands_in_only_while_the_voters_answer_it() -> None:
+    holder = Holder()
+    holder.epoch.votes = False
+    holder.request()
+    for _ in range(2):
+        assert holder.hears(LeaseRequest(holder.keeper, HERE, 7, 5, LAN.lease)) == []
+    assert holder.context.stats["stand_ins_declined"] == 2
+
+
+def test_a_member_asks_a_little_after_the_embargo_since_the_voters_learned_of_it_later() -> None:
+    holder = Holder()
+    holder.context.embargo.restart(0.0)
+    assert holder.wake() == []
+    assert holder.leasing.due == holder.context.embargo.until + RETRY_AFTER * LAN.lease
+    holder.request()
+
+
+def test_a_query_shows_that_leases_are_needed() -> None:
+    holder = Holder()
+    holder.context.lease.use(False, 0.0)
+    holder.grant(5.0)
+    assert holder.context.lease.is_needed(5.0)

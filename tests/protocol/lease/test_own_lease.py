@@ -324,3 +324,74 @@ def test_only_a_member_whose_work_has_provably_ended_needs_no_wait(has_stopped: 
     own.use(False, 40.0)
     own.forget_former(40.0)
     assert own.due == inf
+
+
+def test_a_lease_is_needed_while_it_is_used_and_for_one_lease_after_a_query() -> None:
+    own = OwnLease(KEEPERS[3], T, Random(1))
+    assert (own.is_needed(0.0), using().is_needed(0.0)) == (False, True)
+    own.queried(1.0)
+    assert (own.is_needed(0.99 + T), own.is_needed(1.0 + T)) == (True, False)
+
+
+def test_a_member_knows_whom_its_version_has_admitted() -> None:
+    own = using()
+    own.begin(VIEW, Cut.of(joined=[named(4)]), 11.0)
+    assert own.joined == [KEEPERS[4]]
+
+
+@pytest.mark.parametrize("changes", [False, True])
+def test_the_last_call_asks_the_voters_that_follow_the_keeper_also_in_a_new_view(changes: bool) -> None:
+    own = using()
+    answer(own, own.ask(10.0)[1], 10.0)
+    if changes:
+        own.begin(VIEW, Cut.of(), 10.5)
+    assert own.ask(own.until - LAST_CALL * T)[0] == KEEPERS[:3]
+
+
+def test_a_member_whose_lease_has_ended_asks_one_keeper_at_a_time() -> None:
+    own = using()
+    answer(own, own.ask(10.0)[1], 10.0)
+    assert [own.ask(own.until)[0] for _ in range(2)] == [KEEPERS[:1], KEEPERS[1:2]]
+
+
+@pytest.mark.parametrize(
+    ("me", "stand_in", "is_first"), [(0, 0, True), (3, 3, True), (0, 3, False), (3, 0, False)]
+)
+def test_the_keeper_renews_before_the_members_that_it_serves(me: int, stand_in: int, is_first: bool) -> None:
+    own = OwnLease(KEEPERS[me], T, Random(1))
+    own.begin(VIEW, Cut.of(), 10.0)
+    own.use(True, 10.0)
+    answer(own, own.ask(10.0)[1], 10.0, by=stand_in)
+    assert (own.due == pytest.approx(own.until - (1 - RENEW_AFTER) * T)) is is_first
+
+
+def test_only_a_better_or_an_awaited_answer_ends_the_wait() -> None:
+    own = using()
+    first, second = own.ask(10.0)[1], own.ask(10.1)[1]
+    answer(own, first, 10.2)
+    assert not own.is_waiting, "it is the answer to an earlier request, and prolongs the lease"
+    due = own.due
+    answer(own, second, 10.3, age=0.5)
+    assert own.due == due
+    own.ask(due)
+    answer(own, first, due)
+    assert own.is_waiting, "it is a repetition"
+
+
+def test_a_keeper_that_has_helped_is_not_asked_after_its_removal() -> None:
+    own = using()
+    answer(own, own.ask(10.0)[1], 10.0, by=4)
+    own.begin(Configuration.of(CLUSTER, 8, map(named, range(4)), 3), Cut.of(), 10.1)
+    assert own.ask(10.1)[0] == KEEPERS[:1]
+
+
+def test_a_late_answer_with_old_grants_is_followed_by_a_request_at_once() -> None:
+    own = using()
+    answer(own, own.ask(10.0)[1], 11.0, age=0.5)
+    assert own.due == 11.0
+
+
+def test_an_answer_with_old_grants_is_renewed_by_the_last_call() -> None:
+    own = using()
+    answer(own, own.ask(10.0)[1], 10.0, age=1.1)
+    assert own.due == pytest.approx(own.until - LAST_CALL * T)

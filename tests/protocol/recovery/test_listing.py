@@ -85,3 +85,10 @@ def test_an_unlisted_member_does_not_collect_addresses_for_ever():
     for number in range(1, 100):
         answer(listing, [at(number)], number)
     assert len(listing.recent) == WAIT
+
+
+def test_a_failed_look_up_does_not_shorten_the_wait():
+    listing = Listing(ME, 10)
+    answer(listing, [ME], 0)
+    answer(listing, [], 1)
+    assert not listing.is_informed

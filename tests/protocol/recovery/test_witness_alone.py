@@ -408,3 +408,10 @@ def test_a_forced_cluster_is_no_recovery_by_the_witness():
     me.context.lineage.enter(ELSEWHERE, [HERE])
     me.enter(ELSEWHERE, [me.members[ME]])
     assert not me.events
+
+
+def test_a_cleared_member_takes_no_second_census(monkeypatch):
+    me, gaps = Replica(), []
+    monkeypatch.setattr(me.context.absence, "record_gap", lambda: gaps.append(me.now))
+    me.take_census(A, B).lists(times=2 * INFORMED)
+    assert len(gaps) == 1
