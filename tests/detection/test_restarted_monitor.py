@@ -8,6 +8,7 @@ from math import inf
 import pytest
 
 from rapid.detection.edge import IDLE
+from rapid.overlay.member import Endpoint
 from rapid.settings import Settings
 
 from .monitor_harness import LAN, Bench
@@ -49,3 +50,22 @@ def test_refusals_count_from_the_end_of_that_time_on() -> None:
     bench.run(bench.settings.quorum_timeout)
     bench.monitor.refused(bench.one, bench.now)
     assert bench.edge(bench.one).outcomes == 1
+
+
+def test_a_subject_that_has_resumed_is_not_judged_by_the_misses_of_its_predecessor() -> None:
+    bench = Bench()
+    bench.run(10.0)
+    bench.subjects[bench.one].silent_from = 0.0
+    bench.until_verdict(bench.one)
+    rings = bench.edge(bench.one).rings
+    assert bench.monitor.resumed(bench.one, bench.now)
+    assert (bench.monitor.faulty(bench.now), bench.edge(bench.one).rings) == ([], rings)
+    bench.verdicts.clear()
+    assert 1.0 < bench.until_verdict(bench.one) < 10.0, "it is probed again, and may fail again"
+
+
+def test_only_a_subject_that_has_not_ended_can_resume() -> None:
+    bench = Bench()
+    bench.monitor.ended({bench.edge(bench.one).subject.node_id})
+    assert not bench.monitor.resumed(bench.one, bench.now)
+    assert not bench.monitor.resumed(Endpoint("10.9.9.9", 1), bench.now)

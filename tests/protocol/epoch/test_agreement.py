@@ -20,7 +20,15 @@ from rapid.overlay.cut import Cut, CutDigest, Removal
 from rapid.overlay.member import Member
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch import agreement as module
-from rapid.protocol.epoch.agreement import ROUNDS_AHEAD, STAGGERED_COORDINATORS, Agreement
+from rapid.protocol.epoch.agreement import (
+    CLASSIC_HOLD_UP,
+    DIRECT_LIMIT,
+    HOLD_UP,
+    ROUNDS_AHEAD,
+    STAGGERED_COORDINATORS,
+    Agreement,
+    hold_up,
+)
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.messages import GossipBatch
 from rapid.settings import Settings
@@ -47,6 +55,7 @@ class Voter:
         self.context = new_context(me, LAN, Random(1), {})
         self.stats = self.context.stats
         self.others = [endpoint for endpoint in self.view.endpoints if endpoint != me]
+        self.sent = []
         self.gossip = Gossip(
             me,
             self.view.cluster_id,
@@ -54,7 +63,7 @@ class Voter:
             self.others,
             LAN.gossip_interval,
             self.context.lag,
-            lambda to, batch: None,
+            lambda to, batch: self.sent.append((to, batch)),
         )
         self.detector = CutDetector(self.view, LAN.h, LAN.l)
         failures = self.view.voter_count - classic_quorum(self.view.voter_count)
@@ -509,3 +518,76 @@ def test_only_the_first_classic_round_begins_early() -> None:
     other = Voter()
     other.hears(5.0, proposals=(JOIN, OTHER), prepares=(Prepare(SECOND),), votes=split)
     assert other.agreement.due >= 5.0 + TIMEOUT, "another coordinator has begun"
+
+
+# -- while leases wait for the decision
+
+FEW, T = LAN.full_mesh_limit, LAN.lease
+
+
+def leasing(size: int, place: int, lag: float = 0.0) -> Voter:
+    voter = Voter(size, place)
+    voter.context.lease.use(True, 0.0)
+    voter.context.lag.at = lambda now: lag + 0 * now
+    return voter
+
+
+@pytest.mark.parametrize(("voters", "hops"), [(9, 2), (31, 2), (32, 3), (64, 4)])
+def test_a_fast_round_gets_more_time_among_more_voters(voters: int, hops: int) -> None:
+    assert hold_up(4.0, voters) == pytest.approx(hops * HOLD_UP * 4.0)
+
+
+@pytest.mark.parametrize(("size", "lag"), [(FEW, 0.0), (FEW + 1, 0.0), (FEW + 1, 0.01)])
+@pytest.mark.parametrize(("voted", "turns"), [((), 1), ((4,), 1), ((1,), 2), ((0, 2), 3)])
+def test_those_that_have_voted_take_turns_to_end_a_fast_round(size, lag, voted, turns) -> None:
+    voter = leasing(size, 3, lag)
+    voter.agreement.propose(JOIN, 7.0)
+    voter.hears(7.01, votes=(Vote(FAST, JOIN.digest, bits(3, *voted)),))
+    turn = HOLD_UP * T if size == FEW else hold_up(T, size) + voter.gossip.lag_delay(7.0)
+    assert voter.agreement.due == pytest.approx(7.0 + turns * turn)
+
+
+@pytest.mark.parametrize("lag", [0.0, 0.01])
+def test_the_first_classic_round_is_hurried_too_and_later_ones_are_not(lag: float) -> None:
+    voter = leasing(FEW, 3, lag)
+    voter.agreement.propose(JOIN, 7.0)
+    voter.hears(7.01, prepares=(Prepare(SECOND),))
+    wait = (HOLD_UP + CLASSIC_HOLD_UP) * T + voter.gossip.lag_delay(7.0)
+    assert voter.agreement.due == pytest.approx(7.01 + wait)
+    voter.hears(7.02, prepares=(Prepare(Rank(3, 1)),))
+    assert voter.agreement.due >= 7.02 + TIMEOUT
+
+
+def test_a_voter_that_still_grants_leases_hurries_no_round() -> None:
+    voter = leasing(FEW, 3)
+    voter.hears(7.0, proposals=(JOIN,))
+    assert voter.agreement.due >= 7.0 + TIMEOUT
+
+
+def test_a_busy_voter_among_few_sends_its_vote_at_once() -> None:
+    voter = leasing(FEW, 3, lag=1.0)
+    voter.agreement.propose(JOIN, 7.0)
+    assert voter.gossip.due == 7.0
+
+
+@pytest.mark.parametrize(
+    ("size", "lag", "is_direct"),
+    [(DIRECT_LIMIT, 0.1, True), (DIRECT_LIMIT + 1, 0.0, True), (DIRECT_LIMIT + 1, 0.1, False)],
+)
+def test_a_coordinator_among_many_sends_its_round_to_each_voter(size, lag, is_direct) -> None:
+    voter = leasing(size, 3, lag)
+    voter.agreement.propose(JOIN, 7.0)
+    assert (voter.sent, voter.agreement.led) == ([], [])
+    voter.agreement.wake(voter.agreement.due)
+    assert [to for to, _ in voter.sent] == voter.agreement.led
+    assert sorted(voter.agreement.led) == sorted(voter.others) * is_direct
+    assert all(batch.prepares and batch.proposals == (JOIN,) for _, batch in voter.sent)
+    voter.hears(20.0, prepares=(Prepare(Rank(3, 1)),))
+    assert bool(voter.agreement.led) is is_direct, "they still wait for its decision"
+
+
+def test_a_voter_among_many_answers_the_coordinator_directly() -> None:
+    voter = leasing(FEW + 1, 3)
+    voter.hears(7.0, prepares=(Prepare(SECOND),))
+    assert [(to, len(batch.promises)) for to, batch in voter.sent] == [(voter.view.voters[1], 1)]
+    assert voter.agreement.led == []

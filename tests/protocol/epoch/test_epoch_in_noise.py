@@ -376,3 +376,13 @@ def test_the_full_state_goes_to_the_voter_that_is_probed():
     alone.run(LAN.probe_interval)
     (_, state), (_, probe) = alone.sent
     assert state.to == probe.to
+
+
+@pytest.mark.parametrize("silent", [2, 0], ids=["two subjects", "all subjects"])
+def test_a_member_that_was_cut_off_withdraws_all_reports_at_the_first_answer(silent):
+    alone = member()
+    subjects = [number for number in range(1, 10) if alone.rings(number)][: silent or None]
+    for number in subjects:
+        alone.report(number, 1.0)
+    alone.epoch.on_ack(at(subjects[0]), alone.member(subjects[0]).node_id, 1.1)
+    assert alone.stats["reports_withdrawn"] == (1 if silent else len(subjects))

@@ -11,6 +11,7 @@ from rapid.detection.alert import Status
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.protocol.epoch.audience import ATTEMPTS_PER_TIMEOUT
 from rapid.protocol.epoch.random_sync import RandomSync
 from rapid.protocol.messages import GossipBatch, Message
 from rapid.protocol.node import Node
@@ -206,3 +207,15 @@ def test_the_other_voters_are_a_majority_while_fewer_than_half_are_lost(
 ) -> None:
     sync = RandomSync(state_of(size).configuration, at(0), SETTINGS, Random(1))
     assert sync.is_majority_without([at(99), *map(at, range(1, 1 + lost))]) is majority
+
+
+@pytest.mark.parametrize(
+    ("size", "voters", "me", "pause"),
+    [(30, 3, 9, 0.1), (60, 3, 9, 0.2), (60, 3, 0, 0.1), (30, 1, 9, 0.3), (300, 1, 9, None)],
+)
+def test_a_crowd_without_votes_asks_its_few_voters_less_often(size, voters, me, pause) -> None:
+    settings = Settings.lan(probe_interval=0.1, probe_timeout=0.05, probe_retry=0.05, quorum_timeout=3.0)
+    members = [Member(at(n), NodeId(n.to_bytes(16, "big")), votes=n < voters) for n in range(size)]
+    sync = RandomSync(Configuration.of(ClusterId(bytes(16)), 1, members, 3), at(me), settings, Random(1))
+    sync.begin(0.0)
+    assert sync.due == pytest.approx(pause or settings.quorum_timeout / ATTEMPTS_PER_TIMEOUT)
