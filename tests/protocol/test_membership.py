@@ -366,3 +366,16 @@ def test_a_keeper_that_waits_is_told_when_the_application_has_released_the_view(
     insider.hears(LeaseQuery(at(1), HERE, 8, 5, LAN.lease))
     insider.node.release(HERE, 8, 1.0)
     assert [grant.released for _, grant in insider.sent(LeaseGrant)] == [False, True]
+
+
+@pytest.mark.parametrize(("waits", "queries", "asks"), [(False, 1, False), (False, 2, True), (True, 1, True)])
+def test_a_member_fetches_the_version_of_a_keeper_when_the_decision_is_overdue(waits, queries, asks) -> None:
+    insider = Insider(view_of(3))
+    if waits:
+        insider.node._context.lease.use(True, 0.0)
+        insider.node._context.lease.number(1.0)
+    insider.hears(LeaseRequest(at(2), HERE, 8, 5, LAN.lease))
+    for _ in range(queries):
+        insider.hears(LeaseQuery(at(1), HERE, 8, 5, LAN.lease))
+    insider.run(1.5)
+    assert {to for to, _ in insider.sent(ConfigurationRequest)} == ({at(1)} if asks else set())

@@ -13,6 +13,7 @@ from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.protocol.epoch.agreement import hold_up
 from rapid.protocol.epoch.convergecast import find_parent, find_root
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Decided, GossipBatch
@@ -294,3 +295,11 @@ def test_the_first_coordinator_leaves_time_for_the_flood_before_a_classic_round(
     flooded = min(now for now, batch in sent if not batch.collected)
     prepared = min(now for now, batch in sent if batch.prepares)
     assert prepared - flooded == pytest.approx(settings.fast_round_timeout, abs=0.1)
+
+
+def test_while_leases_wait_for_the_decision_missing_votes_are_flooded_soon():
+    member = Proband()
+    member.context.lease.use(True, 0.0)
+    member.receive(1.0, proposals=(removal(member.others[0]),))
+    flooded = next(at for at, _, batch in member.run(2.0) if not batch.collected)
+    assert flooded == pytest.approx(1.0 + hold_up(Settings.lan().lease, VIEW.voter_count))
