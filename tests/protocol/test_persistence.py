@@ -5,13 +5,13 @@ from random import Random
 
 import pytest
 
-from rapid.consensus.statements import FAST, Prepare, Rank
+from rapid.consensus.statements import FAST, Prepare, Rank, Vote
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import LEVEL_KEY, PROTOCOL_LEVEL, Member, NodeId, is_durable, level_of
 from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import GossipBatch, JoinRequest, Leaving
-from rapid.protocol.outputs import JoinFailed, Save
+from rapid.protocol.outputs import JoinFailed, Left, Save
 from tests.protocol.harness import at, view
 from tests.protocol.process import LAN, Process, decide, founder, member_of, removal, state_of
 from tests.protocol.situations import (
@@ -154,3 +154,18 @@ def test_a_member_that_was_upgraded_in_place_states_its_level(level):
     assert process.node.wanted.metadata == {LEVEL_KEY: str(PROTOCOL_LEVEL), "zone": "b"}
     assert level_of(process.node.wanted) == PROTOCOL_LEVEL
     assert level >= 3 or is_durable(process.node.wanted)
+
+
+@pytest.mark.parametrize(("size", "keeps"), [(2, True), (3, False)])
+def test_a_leaver_whose_vote_the_others_need_keeps_it_until_one_knows_the_decision(size, keeps):
+    process = member(size=size, durable=True)
+    saved(process)
+    before, cut = view(process.node), Cut.of([Removal(at(0), process.node.node_id, left=True)])
+    process.node.leave(1.0)
+    process.node.epoch.agreement.propose(cut, 1.0)
+    process.hears(GossipBatch(at(1), HERE, 7, votes=(Vote(FAST, cut.digest, (1 << size) - 1),)))
+    assert view(process.node).version == 8
+    stored = saved(process)[-1]
+    assert (stored and (stored.configuration, stored.proposal)) == ((before, cut) if keeps else None)
+    run(process, 1.0 + LAN.leave_timeout)
+    assert [left.agreed for left in process.events(Left)] == [not keeps]
