@@ -182,6 +182,8 @@ class Claims:
 
     def report_overrun(self, claim: Claim) -> None:
         """Report once that a body has gone on without the lease."""
+        if self._services.environment.is_dead:
+            return  # the test kit unwinds the tasks of a crashed process
         with self._lock:
             is_new, claim.has_overrun = not claim.has_overrun, True
         if is_new:

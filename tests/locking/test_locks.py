@@ -402,3 +402,21 @@ def test_threads_take_turns_and_are_told_to_stop():
     assert errors == [rapid.LeaseLost]
     assert tokens == sorted(set(tokens))
     assert len(tokens) == 30
+
+
+def test_a_holder_that_crashes_in_the_test_kit_reports_no_overrun(caplog):
+    async def main(network):
+        holders = []
+
+        async def hold(cluster):
+            async with rapid.locks(cluster) as locks, locks.hold("x"):
+                holders.append(cluster)
+                await asyncio.Event().wait()
+
+        await network.start(3, app=hold)
+        await network.until(lambda: holders)
+        await network.crash(holders[0])
+        await network.until(lambda: len(holders) == 2)
+
+    rapid.testing.VirtualNetwork(seed=0).run(main)
+    assert "after its lease had ended" not in caplog.text
