@@ -122,7 +122,8 @@ class Services(Protocol):
             another write came first or, if this member skipped views, has replaced this one already.
 
         Raises:
-            StateError: The member is closed, some member is of an older version, or a limit is exceeded.
+            StateError: The member is closed, some member is of an older version, or a limit is exceeded:
+                256 KiB for one value, and 1 MiB and 1,024 names for all.
         """
 
     def call(self, function: Callable[[], object]) -> None:
@@ -132,7 +133,7 @@ class Services(Protocol):
         """As :meth:`call`, after so many seconds."""
 
     def count(self, what: str, times: int = 1) -> None:
-        """Increment a counter of ``cluster.stats``. :mod:`rapid.counters` must list it."""
+        """Increment a counter of ``cluster.stats`` soon. List it in :mod:`rapid.counters`."""
 
     def report(self, key: object, problem: str | None) -> None:
         """Show a problem as the reason in the member's status, or remove that of this key with None."""

@@ -39,8 +39,8 @@ class Calls(Protocol):
         """Send ``head + payload`` to a member, which may be this one, and return the response.
 
         Raises:
-            NotExecuted: The handler did not run.
-            OutcomeUnknown: The handler may have run.
+            NotExecuted: The handler did not run; :class:`ServiceAbsent` if the member has none for it.
+            OutcomeUnknown: The handler may have run. That includes a handler that has raised.
         """
 
     async def request_uncopied(
