@@ -8,7 +8,9 @@ SIZE = 30
 
 
 async def test_a_crowd_of_real_members_joins_through_sponsors():
-    members = [seed := rapid.Cluster("127.0.0.1:0")]
+    # on a busy machine, a shorter wait admits the first joiners before there is a crowd
+    patient = rapid.Settings(join_idle_window=0.5, batch_idle_window=0.5, batch_max_delay=2.0)
+    members = [seed := rapid.Cluster("127.0.0.1:0", settings=patient)]
     try:
         await seed.start()
         members += [rapid.Cluster("127.0.0.1:0", seeds=[str(seed.endpoint)]) for _ in range(SIZE - 1)]
