@@ -266,7 +266,8 @@ def is_cleaning_up(coroutine: object, before: BaseException | None = None) -> bo
             continue
         handles_an_error = bool(referents) and isinstance(referents[-1], BaseException)
         # a task group that is cancelled while it waits keeps the error in a variable, and raises it later
-        is_exit = type(link) is CoroutineType and link.cr_code.co_name == "__aexit__"
+        name = link.__qualname__
+        is_exit = name.endswith("__aexit__") or name.startswith("TaskGroup.")  # it may call a helper for that
         if (handles_an_error or is_exit) and any(is_cancellation(one, before) for one in referents):
             return True
         link = getattr(link, awaited)

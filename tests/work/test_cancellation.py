@@ -463,6 +463,35 @@ def test_a_clean_up_completes_after_the_lease(clean_up, kind, fault, cancel_task
     assert not stats.get("exclusive_stray_tasks")
 
 
+async def waits_in_a_group(work):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(forever())
+
+
+async def waits_in_nested_groups(work):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(waits_in_a_group(work))
+
+
+async def waits_in_a_group_on_a_stack(work):
+    async with AsyncExitStack() as stack:
+        (await stack.enter_async_context(asyncio.TaskGroup())).create_task(forever())
+
+
+async def waits_in_a_group_of_anyio(work):
+    async with anyio.create_task_group() as group:
+        group.start_soon(forever)
+
+
+@pytest.mark.parametrize("kind", [as_shard, as_tick])
+@pytest.mark.parametrize(
+    "body", [waits_in_a_group, waits_in_nested_groups, waits_in_a_group_on_a_stack, waits_in_a_group_of_anyio]
+)
+def test_a_group_that_ends_its_tasks_at_once_is_no_overrun(body, kind):
+    _, stats, _ = play(kind, body)
+    assert not stats.get("exclusive_overruns")
+
+
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_clean_up_may_wait_for_a_shielded_task_as_the_manual_does_for_a_thread(kind):
     closed = []
