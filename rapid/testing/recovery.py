@@ -20,17 +20,31 @@ async def await_health(
 ) -> None:
     """Wait until these programs have started, and their members are ready in one view of running hosts.
 
-    That must hold for ``steady`` probe intervals, because a fault that has ended may still evict a member.
+    The members must stay the same for ``steady`` probe intervals, because a fault that has ended may still
+    evict one. Their versions must agree only at the end: schedules and updates keep making new ones.
     """
     deadline, since = network.now + seconds, inf
     while True:
-        if problems := list(_find_problems(network, members)):
-            since = inf
+        problems = list(_find_problems(network, members))
+        since = inf if problems else min(since, network.now)
+        if problems := problems or list(_find_laggards(network, members)):
             if network.now >= deadline:
                 raise WaitTimeout(f"{problem} within {seconds:g} s: {'; '.join(problems)}")
-        elif network.now >= (since := min(since, network.now)) + steady * network.settings.probe_interval:
+        elif network.now >= since + steady * network.settings.probe_interval:
             return
         await asyncio.sleep(POLL)
+
+
+def _find_laggards(network: VirtualHosts, members: list[str]) -> Iterator[str]:
+    views = {
+        network.name(member): status.view
+        for member in members
+        if (status := network.status(member)) and status.view
+    }
+    for name, view in views.items():
+        newest = max(views.values(), key=lambda view: view.version)
+        if view.digest != newest.digest:
+            yield f"{name} is behind: its view {view.version} differs from view {newest.version}"
 
 
 def _find_problems(network: VirtualHosts, members: list[str]) -> Iterator[str]:
@@ -41,7 +55,11 @@ def _find_problems(network: VirtualHosts, members: list[str]) -> Iterator[str]:
         if network._is_running(host) or host.process.read_status()
     }
     statuses = {name: network.status(name) for name in hosts}
-    views = {status.view.digest for status in statuses.values() if status and status.view}
+    views = {
+        (status.view.cluster_id, frozenset(member.node_id for member in status.view.members))
+        for status in statuses.values()
+        if status and status.view
+    }
     for name, status in statuses.items():
         if status is None:
             yield f"{name} has no member"

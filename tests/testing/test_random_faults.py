@@ -72,6 +72,28 @@ async def test_a_cluster_that_does_not_recover_fails_the_call(network) -> None:
         await network.inject_faults(20, kinds=["jump"], recovery=20)
 
 
+@virtual
+async def test_a_cluster_has_recovered_although_its_views_keep_changing(network) -> None:
+    async def update(member):
+        for number in count():
+            await member.update(metadata={"number": str(number)})
+
+    a, *_ = await network.start(3)
+    network.link(latency=(0.01, 0.04))
+    network.spawn(a, update(a))
+    await network.inject_faults(5, kinds=["jump"], recovery=20)
+    assert network.now < 15
+
+
+@virtual
+async def test_a_member_that_misses_a_view_has_not_recovered(network) -> None:
+    a, _, c = await network.start(3, settings=rapid.Settings.lan(probe_interval=60))
+    network.isolate(c)
+    await a.update(metadata={"new": "yes"})
+    with pytest.raises(rapid.WaitTimeout, match="not recovered within 5 s: m3 is behind"):
+        await network.inject_faults(1, kinds=["jump"], recovery=5)
+
+
 @pytest.mark.parametrize(("kind", "at"), [("crash", 1), ("restart", 2.99)])
 @virtual
 async def test_a_cancellation_ends_all_faults(network, kind, at) -> None:
