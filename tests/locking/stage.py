@@ -95,7 +95,7 @@ class Stage:
     async def granted(self, hold, within=60):
         deadline = self.network.now + within
         while hold.held is None:
-            assert hold.error is None
+            assert hold.error is None, hold.error
             assert self.network.now < deadline, f"no grant within {within} s"
             await asyncio.sleep(0.01)
 

@@ -80,7 +80,12 @@ class World(Stage):
     async def settle(self):
         def is_whole(member):
             view = member.status.view
-            return member.status.is_ready and view.size == len(view.offers) == len(self.members)
+            is_exiting = member not in self.exits or self.exits[member].is_set()
+            return (
+                member.status.is_ready
+                and view.size == len(view.offers) == len(self.members)
+                and not is_exiting
+            )
 
         await self.network.until(lambda: all(map(is_whole, self.members)))
         self.is_whole = True
