@@ -36,10 +36,11 @@ def list_functions(*, aggregate: bool) -> frozenset[str]:
 
 
 _OPERAND_MARKS = ("(", "=", "==", "!=", "<>", "<", "<=", ">", ">=")
+_ARROWS = (TokenType.ARROW, TokenType.DARROW)
 
 
 def protect(tokens: Sequence[Token], source: str) -> list[Token]:
-    """Return tokens in which SQLite's functions, casts and hexadecimal integers are opaque to the parser."""
+    """Return tokens that hide functions, casts, JSON keys and hexadecimal integers from the parser."""
     result = list(tokens)
     # from the end, so that a replacement does not shift the tokens that are still to come
     for at in reversed(range(len(result))):
@@ -52,10 +53,19 @@ def protect(tokens: Sequence[Token], source: str) -> list[Token]:
             _protect_cast(result, at, source)
         elif is_call and text not in TRANSLATED and _is_function(text, result, at):
             result[at] = _replace(token, TokenType.VAR, HIDDEN + text)
+        elif token.token_type == TokenType.STRING and at > 0 and result[at - 1].token_type in _ARROWS:
+            # sqlglot would make a path of it, and to newer SQLite `->> 'a.b'` is one key
+            result[at : at + 1] = [
+                _replace(token, TokenType.L_PAREN, "("),
+                token,
+                _replace(token, TokenType.R_PAREN, ")"),
+            ]
     return result
 
 
 def _is_function(name: str, tokens: Sequence[Token], at: int) -> bool:
+    if tokens[at].token_type in _ARROWS:
+        return False  # SQLite lists these operators among its functions
     if name in INFIX:
         return any(tokens[n].token_type == TokenType.COMMA for n in _walk_arguments(tokens, at))
     return name in list_functions(aggregate=False) or name in list_functions(aggregate=True)

@@ -20,7 +20,7 @@ EXPRESSIONS = [
     *"""CAST(CAST(r AS INT) AS TEXT); mod(r, 2); MOD(7, 4) * 2; flags & 0x04; 0xFFFFFFFFFFFFFFFF; x'41'
     1e2; .5
     json_extract(j, '$.z'); json_extract(j, '$.z', '$.a'); j -> 'z'; j ->> '$.a.b'; j -> 'l' ->> 1
-    j ->> 'a.b'
+    j ->> 'a.b'; j ->> ('z'); j -> ('$.' || 'l') ->> (0 + 1); j ->> 'l[1]'
     j -> '$.l[#-1]'; j ->> '$."a.b"'; j ->> 'z' || 'y'; json_array_length(j, '$.l'); json_object('a', 1)
     log(100); log(2, 8); log10(100); log2(8); ln(r); pow(r, 2); trunc(r); ceiling(r); round(r); sign(-r)
     date(d, '+1 day'); strftime('%j %W', d); time(d); unixepoch(d); printf('%5.1f', r); format('%d', flags)
