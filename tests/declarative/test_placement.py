@@ -225,8 +225,9 @@ def test_a_token_is_of_the_view_that_was_placed(db: sqlite3.Connection, placemen
 
 
 @pytest.mark.parametrize("action", ["", "ON DELETE SET NULL", "ON DELETE SET DEFAULT"])
-def test_where_things_were_is_known_whatever_happens_to_those_who_refer_to_a_member(action: str) -> None:
+def test_where_things_were_is_known_whatever_happens_to_those_who_refer_to_a_member(action, request):
     db = sqlite3.connect(":memory:", isolation_level=None)
+    request.addfinalizer(db.close)
     db.executescript(SCHEMA.replace("ON DELETE SET NULL", action))
     placement = Placement(db, POLICY, columns={"capacity": 20, "zone": "?"})
     first, second = view(1, member(1)), view(2, member(2))
@@ -237,9 +238,10 @@ def test_where_things_were_is_known_whatever_happens_to_those_who_refer_to_a_mem
 
 
 @pytest.mark.skipif(sys.version_info < (3, 12), reason="sqlite3 has no autocommit there")
-def test_a_connection_with_autocommit_is_committed() -> None:
+def test_a_connection_with_autocommit_is_committed(request) -> None:
     options: dict[str, Any] = {"autocommit": True}
     db = sqlite3.connect(":memory:", **options)
+    request.addfinalizer(db.close)
     db.executescript(SCHEMA)
     now = view(1, member(1, capacity="20"))
     placement = Placement(db, POLICY, columns={"capacity": 10, "zone": "?"})

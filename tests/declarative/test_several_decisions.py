@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import random
 import sqlite3
+from contextlib import closing
 
 import pytest
 
@@ -21,13 +22,18 @@ INSERT INTO shards VALUES ('s1', 1, 'a'), ('s2', 2, 'a');
 """
 
 
-def database(*schema: str) -> sqlite3.Connection:
-    connection = sqlite3.connect(":memory:", isolation_level=None)
-    connection.executescript("PRAGMA foreign_keys = ON;" + MEMBERS + "".join(schema))
-    return connection
+@pytest.fixture
+def database():
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
+
+        def fill(*schema: str) -> sqlite3.Connection:
+            connection.executescript("PRAGMA foreign_keys = ON;" + MEMBERS + "".join(schema))
+            return connection
+
+        yield fill
 
 
-def test_an_objective_of_one_table_proves_nothing_for_another() -> None:
+def test_an_objective_of_one_table_proves_nothing_for_another(database) -> None:
     db = database(
         SHARDS,
         "CREATE TABLE jobs (job TEXT PRIMARY KEY, controllable__member TEXT REFERENCES members);"
@@ -50,7 +56,7 @@ GOALS = [
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_proven_plan_is_the_best_of_all(seed: int) -> None:
+def test_a_proven_plan_is_the_best_of_all(database, seed: int) -> None:
     rng = random.Random(seed)
     schema = """
         CREATE TABLE shards (shard INTEGER PRIMARY KEY, load INTEGER,
@@ -89,7 +95,7 @@ def test_a_proven_plan_is_the_best_of_all(seed: int) -> None:
     assert tuple(objective.value for objective in plan.objectives) == best
 
 
-def test_rows_are_found_by_a_key_in_another_order_than_the_columns() -> None:
+def test_rows_are_found_by_a_key_in_another_order_than_the_columns(database) -> None:
     db = database(
         "CREATE TABLE r (a TEXT, b TEXT, controllable__member TEXT REFERENCES members, PRIMARY KEY (b, a));"
         "INSERT INTO r VALUES ('x', 'y', NULL), ('y', 'x', 'a'), (NULL, 'z', NULL);"
@@ -101,7 +107,7 @@ def test_rows_are_found_by_a_key_in_another_order_than_the_columns() -> None:
     assert found == [("y", "x", "a"), ("x", "y", "b"), (None, "z", "b")]
 
 
-def test_two_rows_may_swap_values_that_are_unique() -> None:
+def test_two_rows_may_swap_values_that_are_unique(database) -> None:
     db = database(
         "CREATE TABLE r (n INTEGER PRIMARY KEY, controllable__member TEXT UNIQUE REFERENCES members);"
         "INSERT INTO r VALUES (1, 'a'), (2, 'b');"
@@ -122,13 +128,13 @@ def test_two_rows_may_swap_values_that_are_unique() -> None:
         ("(s TEXT PRIMARY KEY, controllable__member TEXT REFERENCES members ON DELETE CASCADE)", "CASCADE"),
     ],
 )
-def test_a_decision_that_would_lose_its_row_is_refused(table: str, problem: str) -> None:
+def test_a_decision_that_would_lose_its_row_is_refused(database, table: str, problem: str) -> None:
     db = database(f"CREATE TABLE r {table};")
     with pytest.raises(DataError, match=problem):
         Model(db, "CREATE CONSTRAINT c AS SELECT * FROM r CHECK controllable__member = 'a'")
 
 
-def test_a_view_of_the_database_reads_decisions_by_its_columns_and_not_by_names() -> None:
+def test_a_view_of_the_database_reads_decisions_by_its_columns_and_not_by_names(database) -> None:
     db = database(
         SHARDS,
         "CREATE VIEW load AS SELECT controllable__member AS m, sum(load) AS n FROM shards GROUP BY 1;"
@@ -152,7 +158,7 @@ def test_a_view_of_the_database_reads_decisions_by_its_columns_and_not_by_names(
         ("EXISTS (SELECT capacity FROM members WHERE capacity > 99)", False),
     ],
 )
-def test_subqueries_mean_what_they_mean_in_sqlite(condition: str, holds: bool) -> None:
+def test_subqueries_mean_what_they_mean_in_sqlite(database, condition: str, holds: bool) -> None:
     policy = f"CREATE CONSTRAINT c AS SELECT * FROM shards CHECK {condition} AND controllable__member != 'a'"
     if holds:
         assert {move.after for move in Model(database(SHARDS), policy).solve().moves} & {"b"}
@@ -161,14 +167,14 @@ def test_subqueries_mean_what_they_mean_in_sqlite(condition: str, holds: bool) -
             Model(database(SHARDS), policy).solve()
 
 
-def test_a_limit_counts_before_the_check() -> None:
+def test_a_limit_counts_before_the_check(database) -> None:
     db = database(SHARDS)
     first = "CREATE CONSTRAINT c AS SELECT * FROM members ORDER BY member LIMIT 1 CHECK member = 'a'"
     assert Model(db, first).check() == ()
     assert Model(db, first.replace("= 'a'", "= 'b'")).check() == ("c",)
 
 
-def test_computed_columns_can_be_used() -> None:
+def test_computed_columns_can_be_used(database) -> None:
     db = database(
         "CREATE TABLE r (n INTEGER PRIMARY KEY, twice INTEGER AS (2 * n),"
         "    controllable__member TEXT REFERENCES members);"
@@ -179,7 +185,7 @@ def test_computed_columns_can_be_used() -> None:
     assert [move.after for move in Model(db, policy).solve().moves] == ["a", "b"]
 
 
-def test_distinct_rows_have_no_condition() -> None:
+def test_distinct_rows_have_no_condition(database) -> None:
     policy = "CREATE CONSTRAINT c AS SELECT DISTINCT capacity FROM members CHECK capacity > 1"
     with pytest.raises(PolicyError, match="DISTINCT is not supported with CHECK"):
         Model(database(SHARDS), policy)
