@@ -472,7 +472,7 @@ async def nothing(*_):
 Claims, Grantor, Views = claims.Claims, grantor.Grantor, grantor.Views
 TWO, STUCK = "too many holders", "no grant within"
 RULES = {
-    "survey": (a_lock_survives_its_grantor, 2, TWO,
+    "takeover": (a_lock_survives_its_grantor, 2, TWO,
         plant(Grantor, "__init__", then(lambda self, _: self._table.open()))),
     "outwait": (a_removed_holder_still_has_its_lease, 30, TWO,
         plant(Views, "outwait_removed", lambda _: nothing)),
@@ -500,9 +500,9 @@ RULES = {
         plant(LockOffer, "_is_announced_in", lambda _: lambda *_: True)),
     "session-offer": (the_next_grantor_does_not_know_that_a_block_is_back, 30, TWO,
         plant(Claims, "follow", answer_any_session)),
-    "survey-level": (a_holder_runs_an_earlier_release, 2, TWO,
+    "takeover-level": (a_holder_runs_an_earlier_release, 2, TWO,
         plant(grantor, "is_known_to_speak", lambda _: lambda *_: True)),
-    "survey-durable": (a_durable_holder_has_gone_back_to_an_earlier_release, 2, TWO,
+    "takeover-durable": (a_durable_holder_has_gone_back_to_an_earlier_release, 2, TWO,
         plant(grantor, "is_known_to_speak", lambda _: lambda member, level: level_of(member) >= level)),
     "withdraw": (requests_are_given_up, 2, STUCK, plant(Claims, "release", hide_withdrawals)),
     "withdraw-lease": (a_member_without_a_lease_gives_a_request_up, 2, STUCK,

@@ -15,7 +15,7 @@ def test_a_random_world_keeps_the_promises(seed):
 
 
 @pytest.mark.verify
-@pytest.mark.parametrize("rule", ["survey", "room", "withdraw"])
+@pytest.mark.parametrize("rule", ["takeover", "room", "withdraw"])
 def test_the_worlds_find_a_planted_bug(rule, monkeypatch):
     RULES[rule][-1](monkeypatch)
     assert any(run_seed(seed)[1] for seed in range(200))

@@ -29,7 +29,7 @@ from rapid.protocol.epoch.proposer import Proposer
 from rapid.protocol.epoch.quorum_check import QuorumCheck
 from rapid.protocol.epoch.reinforcement import Reinforcement
 from rapid.protocol.epoch.resumption import Resumption
-from rapid.protocol.epoch.survey import Survey
+from rapid.protocol.epoch.sweep import Sweep
 from rapid.protocol.epoch.timer import Timed, Timer, earliest
 from rapid.protocol.epoch.writes import Writes
 from rapid.protocol.messages import GossipBatch
@@ -108,10 +108,10 @@ class Epoch:
         )
         self._writes = Writes(context, configuration, self.detector, self.gossip, proposer.on_write, now)
         self._quorum_check = QuorumCheck(context, configuration)
-        surveys = self.votes and (configuration.voter_index(me) or 0) < WITNESSES
+        sweeps = self.votes and (configuration.voter_index(me) or 0) < WITNESSES
         if configuration.all_vote and configuration.size > WITNESSES:
-            surveys = False  # members rarely lack observers there, and the probes burden busy machines
-        self._survey = Survey(configuration, me, settings) if surveys else None
+            sweeps = False  # members rarely lack observers there, and the probes burden busy machines
+        self._sweep = Sweep(configuration, me, settings) if sweeps else None
         self._resent, self._resend_at = 0, -inf
         """How often this non-voter has resent its latest reports, and when it may do so again."""
         self._resumption: Resumption | None = None
@@ -120,7 +120,7 @@ class Epoch:
     def _list_timers(self) -> list[Timed]:
         """Return everything that :meth:`wake` serves."""
         parts = self.batch, self.gossip, self.agreement, self._quorum_check, self._reinforcement, self._writes
-        optional = [part for part in (self._survey, self._convergecast, self._resumption) if part is not None]
+        optional = [part for part in (self._sweep, self._convergecast, self._resumption) if part is not None]
         return [self._next_step, *parts, *self._proposer.timers, *optional]
 
     def inherit(self, previous: Epoch, now: float) -> None:
@@ -141,12 +141,12 @@ class Epoch:
                 self.batch.add(self._own.withdraw(subject, report.objected), now)
         if previous._resumption is not None and previous._resumption.due < inf:
             self._resumption = previous._resumption
-        survey = previous._survey
-        if survey is not None and self._survey is not None and survey.due < inf:
-            self._survey = survey
-            survey.carry_over(self.configuration)
-            for endpoint in survey.unreachable:
-                self._report_survey(endpoint, now)
+        sweep = previous._sweep
+        if sweep is not None and self._sweep is not None and sweep.due < inf:
+            self._sweep = sweep
+            sweep.carry_over(self.configuration)
+            for endpoint in sweep.unreachable:
+                self._report_sweep(endpoint, now)
         self._timers = self._list_timers()
         if self.batch:
             self._backlog += self.batch.take()
@@ -297,8 +297,8 @@ class Epoch:
             self._flood(now)
         if not self.awaits_majority:  # gossip may have waited for this address since before the restart
             self._quorum_check.heard(source, now)
-        if self._survey is not None and self._survey.due < inf and self._survey.heard(source, now):
-            self._report_survey(source, now)
+        if self._sweep is not None and self._sweep.due < inf and self._sweep.heard(source, now):
+            self._report_sweep(source, now)
         for alert in batch.alerts:
             if not self.detector.knows(alert):
                 self._add_alert(alert, source, now)
@@ -324,11 +324,11 @@ class Epoch:
         self._review(peer, now)
         if self._resumption is not None:
             self._resumption.heard(peer)
-        if self._survey is None or self._survey.due == inf:
+        if self._sweep is None or self._sweep.due == inf:
             return
         member = self.configuration.member(peer)
-        if member is not None and member.node_id == node_id and self._survey.heard(peer, now):
-            self._report_survey(peer, now)
+        if member is not None and member.node_id == node_id and self._sweep.heard(peer, now):
+            self._report_sweep(peer, now)
 
     def expire_report(self, peer: Endpoint, now: float) -> None:
         """Withdraw a report that is out of date, such as one of the process before a restart."""
@@ -383,7 +383,7 @@ class Epoch:
         if self.decided is None:
             self._run_quorum_check(now)
             self._quorum_check.look(now)
-            self._advance_survey(now)
+            self._advance_sweep(now)
         if self._resumption is not None:
             self._resumption.wake(self.configuration, now)
         if not self._backlog:  # the other voters would propose a part of it
@@ -433,10 +433,10 @@ class Epoch:
             self._propose(now)
         self._reinforcement.watch(now)
         proposal = self.agreement.proposal
-        if self._survey is not None and (proposal is None or proposal.is_routine):
-            self._survey.begin(self.detector.reported, now)
-        elif self._survey is not None:
-            self._survey.end()
+        if self._sweep is not None and (proposal is None or proposal.is_routine):
+            self._sweep.begin(self.detector.reported, now)
+        elif self._sweep is not None:
+            self._sweep.end()
         self._proposer.watch_joiners(now)
         self.agreement.skip_lost_fast_round(now)
 
@@ -482,26 +482,26 @@ class Epoch:
         since = self._reinforcement.unstable_since((subject, reports.subject.node_id))
         return links.explains(subject, now, since)
 
-    def _advance_survey(self, now: float) -> None:
-        """Advance the survey: send its probes, and report the members that stayed silent."""
-        survey = self._survey
-        if survey is None or now < survey.due:
+    def _advance_sweep(self, now: float) -> None:
+        """Advance the sweep: send its probes, and report the members that stayed silent."""
+        sweep = self._sweep
+        if sweep is None or now < sweep.due:
             return
-        probed, silent = survey.wake(self.detector, now, noisy=self._context.links.is_noisy(now))
+        probed, silent = sweep.wake(self.detector, now, noisy=self._context.links.is_noisy(now))
         for member in probed:
             self._context.probe(member)
         for member in silent:
-            self._report_survey(member.endpoint, now)
-        if silent or survey.has_just_confirmed:
-            self._quorum_check.unreachable(survey.unreachable, now)
+            self._report_sweep(member.endpoint, now)
+        if silent or sweep.has_just_confirmed:
+            self._quorum_check.unreachable(sweep.unreachable, now)
 
-    def _report_survey(self, endpoint: Endpoint, now: float) -> None:
+    def _report_sweep(self, endpoint: Endpoint, now: float) -> None:
         """Report that this voter cannot reach a member, or reaches it again."""
         member, index = self.configuration.member(endpoint), self.configuration.voter_index(self._me)
-        assert self._survey is not None, "only voters survey"
-        assert index is not None, "only voters survey"
-        assert member is not None, "only members are surveyed"
-        subject, revision = Member(endpoint, member.node_id), self._survey.revisions[endpoint]
+        assert self._sweep is not None, "only voters sweep"
+        assert index is not None, "only voters sweep"
+        assert member is not None, "only members are swept"
+        subject, revision = Member(endpoint, member.node_id), self._sweep.revisions[endpoint]
         reason = AlertReason.UNSTATED if revision % 2 else AlertReason.SILENT
         self.batch.add(Alert(self._me, subject, Status.UNREACHABLE, 1 << index, reason, revision), now)
 

@@ -94,14 +94,14 @@ def test_two_faults_hours_apart_remove_nobody_where_three_members_vote() -> None
 def test_the_check_finds_voters_that_never_say_that_they_reach_a_member_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    real = Epoch._report_survey
+    real = Epoch._report_sweep
 
     def report(epoch: Epoch, endpoint: Endpoint, now: float) -> None:
-        assert epoch._survey is not None
-        if epoch._survey.revisions[endpoint] % 2 == 0:
+        assert epoch._sweep is not None
+        if epoch._sweep.revisions[endpoint] % 2 == 0:
             real(epoch, endpoint, now)
 
-    monkeypatch.setattr(Epoch, "_report_survey", report)
+    monkeypatch.setattr(Epoch, "_report_sweep", report)
     problem = OldFaults(120).run().problem
     assert problem is not None
     assert "although it is healthy" in problem

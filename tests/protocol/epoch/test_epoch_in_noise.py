@@ -144,7 +144,7 @@ def test_an_expired_member_is_removed_as_soon_as_its_reports_are_repeated():
     assert alone.epoch.agreement.proposal == Cut.of([Removal(at(subject), alone.member(subject).node_id)])
 
 
-def test_a_voter_continues_its_survey_in_the_next_epoch():
+def test_a_voter_continues_its_sweep_in_the_next_epoch():
     alone = member(10, voters=5)
     alone.hears(0.0, alerts=(alone.down(7, 1),))
     alone.run(5.0)
@@ -154,7 +154,7 @@ def test_a_voter_continues_its_survey_in_the_next_epoch():
     assert report in alone.alerted
     alone.run(10.0)
     assert {to for _, to in alone.probed()} == {at(7)}
-    assert alone.alerted == [report], "a new survey would find it silent again"
+    assert alone.alerted == [report], "a new sweep would find it silent again"
 
 
 def test_a_joiner_that_has_lost_to_a_routine_view_does_not_wait_again():
@@ -342,7 +342,7 @@ def test_a_single_join_waits_for_others_only_just_after_a_view_change(size, age,
 
 
 @pytest.mark.parametrize("index", [WITNESSES - 1, WITNESSES, None])
-def test_only_the_voters_that_an_alert_can_name_survey(index):
+def test_only_the_voters_that_an_alert_can_name_sweep(index):
     me = 39 if index is None else member(40, voters=39).view.voters[index].port - at(0).port
     alone = member(40, voters=39, me=me)
     alone.hears(0.0, alerts=(alone.down(me, 1), alone.down((me + 1) % 39, 1)))
@@ -350,7 +350,7 @@ def test_only_the_voters_that_an_alert_can_name_survey(index):
     assert {to for _, to in alone.probed()} == ({at((me + 1) % 39)} if index == WITNESSES - 1 else set())
 
 
-def test_in_a_noisy_network_a_survey_takes_longer_to_find_a_member_silent():
+def test_in_a_noisy_network_a_sweep_takes_longer_to_find_a_member_silent():
     alone = member(10, voters=5)
     add_noise(alone)
     alone.hears(0.0, alerts=(alone.down(7, 1),))

@@ -17,10 +17,10 @@ ROUNDS = 4
 """The number of probes before a silent member is reported, since messages may be lost."""
 
 
-class Survey:
+class Sweep:
     """Probes the reported members, and those that have lost several observers.
 
-    In a mass failure, some members lose most of their observers and cannot be reported. The survey begins
+    In a mass failure, some members lose most of their observers and cannot be reported. The sweep begins
     when a failure has been reported for ``probe_interval`` without a decision. Where all members vote, it
     runs only in small clusters and waits for ``quorum_timeout``, because on busy hosts it would find healthy
     members silent. It ends when no new member has been reported for a while and the silent ones answer again.
@@ -55,7 +55,7 @@ class Survey:
         return self._rounds_to_confirm == 0
 
     def begin(self, reported: Sequence[Endpoint], now: float) -> None:
-        """Start or extend the survey if ``reported`` contains new members."""
+        """Start or extend the sweep if ``reported`` contains new members."""
         before, self._reported = self._reported, set(reported)
         if not self._reported <= before:
             self._rounds = 0
@@ -69,7 +69,7 @@ class Survey:
         return [endpoint for endpoint, revision in self.revisions.items() if revision % 2 == 0]
 
     def end(self) -> None:
-        """Stop the survey, because a cut has been proposed."""
+        """Stop the sweep, because a cut has been proposed."""
         self.due = inf
 
     def heard(self, endpoint: Endpoint, now: float) -> bool:
