@@ -293,7 +293,7 @@ class Node:
 
         Raises :class:`StateError` unless there is such a seat, and this is a voting member with a quorum.
         """
-        self._context.now = now
+        self._advance(now)
         state, me = self._parts.state, self._context.me
         if not isinstance(state, Membership) or me not in (mine := state.configuration):
             raise StateError(f"{me} is not a member of a cluster: release the seat at a voter that is")

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from rapid.errors import StateError
 from rapid.overlay.member import ClusterId
 from rapid.protocol.context import ANY_NODE, Context
 from rapid.protocol.messages import (
@@ -111,6 +112,15 @@ def test_a_voter_that_first_hears_of_a_rival_after_a_suspension_moves(was_known)
         process.hears(ack(5), SETTLED)
     process.hears(ack(5), 3 * SETTLED)
     assert (process.node.joining_id is None) is was_known
+
+
+def test_a_request_to_release_a_seat_does_not_hide_a_suspension():
+    process = member(1, 9)
+    process.run_answered(SETTLED)
+    with pytest.raises(StateError):
+        process.node.release_seat(STRANGER, 3 * SETTLED)
+    process.hears(ack(5), 3 * SETTLED)
+    assert process.node.joining_id is not None
 
 
 def test_a_member_without_a_quorum_holds_only_itself():
