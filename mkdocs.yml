@@ -58,6 +58,7 @@ nav:
       - operating.md
       - tls.md
       - agent.md
+      - upgrading.md
   - Reference:
       - reference/api.md
       - reference/cli.md

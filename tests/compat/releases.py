@@ -5,6 +5,6 @@ import re
 from .tool import ROOT
 
 COMMITS = dict(
-    re.findall(r"^\| (\d+\.\d+\.\d+) \| `([0-9a-f]{7,})` \|", (ROOT / "docs/limits.md").read_text(), re.M)
+    re.findall(r"^\| (\d+\.\d+\.\d+) \| `([0-9a-f]{7,})` \|", (ROOT / "docs/upgrading.md").read_text(), re.M)
 )
 """The commit of each version, oldest first."""

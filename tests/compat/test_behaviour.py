@@ -76,7 +76,7 @@ def test_only_the_table_of_releases_names_their_commits():
         *ROOT.glob("rapid/**/*.py"),
     ]
     found = [file.name for file in files for _ in re.findall("|".join(COMMITS.values()), file.read_text())]
-    assert found == ["limits.md"] * len(COMMITS)
+    assert found == ["upgrading.md"] * len(COMMITS)
 
 
 def test_each_exception_has_a_reason_and_a_known_release():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 from importlib.metadata import version
 from pathlib import Path
@@ -43,6 +44,12 @@ def test_the_version_is_the_newest_release_or_a_development_version_after_it() -
 
 def test_the_citation_has_the_newest_release() -> None:
     assert tag.cited() == list(tag.headings())[1]
+
+
+def test_the_manifests_and_the_manual_tag_the_image_with_the_version() -> None:
+    files = [*ROOT.glob("deploy/**/*.y*ml"), *ROOT.glob("deploy/**/*.md"), *ROOT.glob("docs/*.md")]
+    text = "".join(file.read_text(encoding="utf-8") for file in files)
+    assert set(re.findall(r"/rapid-agent:([\w.]+)", text)) == {rapid.__version__}
 
 
 @pytest.fixture
