@@ -21,6 +21,7 @@ from rapid.proto.frames import FRAME_OVERHEAD, ByteBudget, accept_all
 from rapid.proto.pieces import Encoded, LargeMessage
 from rapid.protocol.messages import Header, JoinRequest, Message, ObserveRequest
 from rapid.settings import Settings
+from rapid.transport import untraced
 from rapid.transport.capacity import Capacity, Openings, capacity
 from rapid.transport.free_port import try_bind
 from rapid.transport.grpc_options import Options, server_options
@@ -191,7 +192,7 @@ class Transport:
         warn_at_fork()
         warn_of_pure_protobuf()
         self.capacity = capacity()
-        self._server = grpc.aio.server(
+        self._server = untraced.server(
             handlers=[_Service(self)], options=server_options(self.settings, self.capacity.connections)
         )
         try:
@@ -315,10 +316,10 @@ class Transport:
             return self._virtual.dial(endpoint, options)
         at = target(addresses, endpoint.port)
         if self._credentials is None:
-            return grpc.aio.insecure_channel(at, options=options)
+            return untraced.insecure_channel(at, options=options)
         # the certificate must contain the peer's host name, and not the addresses behind it
         name = [] if is_address(endpoint.host) else [("grpc.ssl_target_name_override", endpoint.host)]
-        return grpc.aio.secure_channel(
+        return untraced.secure_channel(
             at, self._credentials.channel(), options=[*options, *(self._credentials.options or name)]
         )
 
