@@ -10,7 +10,6 @@ from contextlib import asynccontextmanager
 from types import FrameType
 
 from rapid.errors import JoinError
-from rapid.runtime.services.process import is_own_handler
 
 
 @asynccontextmanager
@@ -25,7 +24,7 @@ async def abort_on_signal() -> AsyncIterator[None]:
     handlers = {
         int(number): handler
         for number in (signal.SIGTERM, signal.SIGINT)
-        if on_main_thread and callable(handler := signal.getsignal(number)) and not is_own_handler(handler)
+        if on_main_thread and callable(handler := signal.getsignal(number))
     }
     received: list[str] = []
     is_open = True

@@ -3,6 +3,10 @@
 A handler in Python runs only on the main thread, which may be inside a long call of a C library. So
 :mod:`faulthandler`, whose handler is in C, wakes a thread that does the work. The handler in Python only
 halts the main thread, so that the program takes no further step, as without the library.
+
+Both handlers stand in for ``SIG_DFL``: the program reads ``SIG_DFL`` where they are installed, and installs
+them by setting it. uvicorn, ddtrace and coverage end a process by setting the default and raising the signal
+again, and only a wrapper of ``signal.signal`` can act between those two steps.
 """
 
 from __future__ import annotations
@@ -15,8 +19,9 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import suppress
+from importlib import import_module
 from types import FrameType
-from typing import NoReturn, Protocol
+from typing import Any, NoReturn, Protocol
 
 from rapid.log import flush, log
 
@@ -28,6 +33,10 @@ MARGIN = 3.0
 """Seconds for the log's last lines, after which the process exits in any case."""
 STATUS = 128 + SIGTERM
 """The exit status where the signal cannot end the process: what a shell would report for it."""
+
+# `signal` looks these functions up at each call, so wrappers here also serve `from signal import signal`
+_signal: Any = import_module("_signal")
+_set_actual, _get_actual = _signal.signal, _signal.getsignal
 
 
 class Leaver(Protocol):
@@ -51,26 +60,28 @@ class _Watch:
         except RuntimeError:
             self.close_pipe()
             raise
-        if threading.current_thread() is threading.main_thread():
-            signal.signal(SIGTERM, _halt)
-        self._halts = is_own(signal.getsignal(SIGTERM))
-        faulthandler.register(SIGTERM, self.writer, all_threads=False, chain=self._halts)
+        self._is_armed = False
+
+    def arm(self) -> None:
+        """Install the handler in C, in front of the one in Python if that is installed."""
+        if not self._is_armed:
+            faulthandler.register(
+                SIGTERM, self.writer, all_threads=False, chain=_get_actual(SIGTERM) is _halt
+            )
+            self._is_armed = True
+
+    def disarm(self) -> None:
+        """Remove the handler in C. That restores its predecessor, so it must precede any other change."""
+        if self._is_armed:
+            self._is_armed = False
+            faulthandler.unregister(SIGTERM)
 
     def stop(self) -> None:
-        """Remove the handler in C, unless the program has replaced it, and end the thread."""
-        self.unregister()
+        """Remove the handler in C, and end the thread."""
+        self.disarm()
         os.write(self.writer, b"\0")  # the end of the pipe would not do: a child may have a copy
         self.thread.join()
         self.close_pipe()
-
-    def unregister(self) -> None:
-        # this puts back the handler that stood before, also over one that the program has installed since
-        now = signal.getsignal(SIGTERM)
-        is_unharmed = callable(now) if self._halts else now is signal.SIG_DFL
-        present = None if is_unharmed else _call_python("PyOS_getsig")
-        faulthandler.unregister(SIGTERM)
-        if present is not None:
-            _call_python("PyOS_setsig", present)
 
     def close_pipe(self) -> None:
         os.close(self.reader)
@@ -89,17 +100,13 @@ _fork = threading.local()
 
 
 def register(member: Leaver) -> None:
-    """Have a member leave at SIGTERM, as long as the program neither handles nor ignores the signal."""
-    global _watch
+    """Have a member leave at SIGTERM, whenever the program neither handles nor ignores the signal."""
     if not (hasattr(faulthandler, "register") and hasattr(signal, "pthread_sigmask")):
         return  # on Windows SIGTERM cannot be handled
     with _lock:
         _members[member] = None
-        try:
-            if _watch is None and _is_unhandled():
-                _watch = _Watch()
-        except (OSError, RuntimeError) as error:
-            log.warning("the member will not leave at SIGTERM", reason=str(error))
+        _signal.signal, _signal.getsignal = _set_handler, _get_handler
+        _stand_in()
 
 
 def unregister(member: object) -> None:
@@ -116,13 +123,8 @@ def unregister(member: object) -> None:
 def restore_default() -> None:
     """Remove the handler in Python once no member needs it. Only the main thread can."""
     with _lock:
-        if _watch is None and threading.current_thread() is threading.main_thread():
+        if _watch is None and _is_main_thread():
             _remove_halt()
-
-
-def is_own(handler: object) -> bool:
-    """Return whether a result of :func:`signal.getsignal` stands for the default effect."""
-    return handler is _halt
 
 
 def await_end() -> None:
@@ -131,13 +133,54 @@ def await_end() -> None:
         _watch.thread.join()
 
 
+def _get_handler(number: int, /) -> object:
+    """Serve :func:`signal.getsignal`."""
+    return _disguise(_get_actual(number))
+
+
+def _set_handler(number: int, handler: object, /) -> object:
+    """Serve :func:`signal.signal`."""
+    if number != SIGTERM or not _is_main_thread():
+        return _disguise(_set_actual(number, handler))
+    with _lock:
+        if _watch is not None:
+            _watch.disarm()
+        try:
+            return _disguise(
+                _set_actual(number, _halt if _members and handler is _signal.SIG_DFL else handler)
+            )
+        finally:
+            _stand_in()
+
+
+def _disguise(handler: object) -> object:
+    return _signal.SIG_DFL if handler is _halt else handler
+
+
+def _stand_in() -> None:
+    """Replace the default effect of SIGTERM, if it applies and a member is running."""
+    global _watch
+    if not (_members and _is_unhandled()):
+        return
+    try:
+        watch = _watch = _watch or _Watch()
+        if _is_main_thread() and _get_actual(SIGTERM) is not _halt:
+            watch.disarm()
+            _set_actual(SIGTERM, _halt)
+        watch.arm()
+    except (OSError, RuntimeError) as error:
+        log.warning("the member will not leave at SIGTERM", reason=str(error))
+
+
+def _is_main_thread() -> bool:
+    return threading.current_thread() is threading.main_thread()
+
+
 def _halt(number: int, frame: FrameType | None) -> None:
     """Halt the main thread until the process ends."""
-    if not is_own(signal.getsignal(SIGTERM)):
-        return  # the program's own handler calls its predecessor, and decides itself when to end
     if (watch := _watch) is None:
         _end()
-    # a program that has restored this handler, as uvicorn does, has not restored the one in C
+    # the handler in C is missing while the program changes its handler
     with suppress(OSError):
         os.write(watch.writer, b"!")
     while (member := next(iter(_members.copy()), None)) is not None:
@@ -169,7 +212,11 @@ def _leave_and_end() -> NoReturn:
 
 def _end() -> NoReturn:
     try:
-        _call_python("PyOS_setsig", signal.SIG_DFL)
+        import ctypes
+
+        # unlike signal.signal, this works on any thread
+        prototype = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int, ctypes.c_size_t)
+        prototype(("PyOS_setsig", ctypes.pythonapi))(SIGTERM, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [SIGTERM])
         signal.raise_signal(SIGTERM)
     finally:
@@ -177,26 +224,18 @@ def _end() -> NoReturn:
 
 
 def _remove_halt() -> None:
-    if is_own(signal.getsignal(SIGTERM)):
-        signal.signal(SIGTERM, signal.SIG_DFL)
+    if _get_actual(SIGTERM) is _halt:
+        _set_actual(SIGTERM, _signal.SIG_DFL)
 
 
 def _is_unhandled() -> bool:
     """Return whether SIGTERM has its default effect. Only Linux reveals the handlers of C libraries."""
-    if (handler := signal.getsignal(SIGTERM)) is not signal.SIG_DFL:
-        return is_own(handler)
+    if (handler := _get_actual(SIGTERM)) is not _signal.SIG_DFL:
+        return handler is _halt
     with suppress(OSError), open("/proc/self/status", "rb") as status:
         caught = [int(line.split()[1], 16) for line in status if line.startswith(b"SigCgt:")]
         return not any(mask >> (SIGTERM - 1) & 1 for mask in caught)
     return True
-
-
-def _call_python(name: str, *handler: int) -> int:
-    """Get or set the address of the handler in C. Unlike :func:`signal.signal`, this works on any thread."""
-    import ctypes
-
-    prototype = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int, *(ctypes.c_size_t for _ in handler))
-    return int(prototype((name, ctypes.pythonapi))(SIGTERM, *handler))
 
 
 def _before_fork() -> None:
@@ -214,7 +253,7 @@ def _reset_in_child() -> None:
     watch, _watch, _lock, _is_ending = _watch, None, threading.RLock(), False
     _members.clear()
     if watch is not None:
-        watch.unregister()
+        watch.disarm()
         watch.close_pipe()
     _remove_halt()
     _after_fork()

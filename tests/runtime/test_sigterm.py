@@ -15,6 +15,7 @@ pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="SIGTERM cannot 
 
 PROGRAM = """
 import asyncio, faulthandler, hashlib, os, signal, sys, threading, time
+from signal import getsignal
 import rapid
 from rapid import blocking
 
@@ -68,7 +69,79 @@ def on_thread():
         time.sleep(30)
 
 
+def chain():
+    def handle(number, frame):
+        print("shut down", flush=True)
+        signal.signal(number, previous)
+        signal.raise_signal(number)
+        print("went on", flush=True)
+
+    previous = signal.signal(signal.SIGTERM, handle)
+    assert previous is signal.SIG_DFL
+    assert getsignal(signal.SIGTERM) is handle
+
+
+async def remove_handler():
+    loop, received = asyncio.get_running_loop(), asyncio.Event()
+    async with rapid.Cluster("127.0.0.1:0", **OPTIONS):
+        loop.add_signal_handler(signal.SIGTERM, received.set)
+        terminate()
+        await received.wait()
+        print("shut down", flush=True)
+        loop.remove_signal_handler(signal.SIGTERM)
+        terminate_and_go_on()
+
+
+def terminate_in_long_call():
+    threading.Timer(0.2, terminate).start()
+    hashlib.pbkdf2_hmac("sha512", b"", b"", 2**31 - 1)
+
+
+def hold_gil(then):
+    import ctypes
+
+    ctypes.PyDLL(None).system(f"kill {os.getpid()}; {then}".encode())
+    print("went on", flush=True)
+
+
 match HOW:
+    case "chained later":
+        with member():
+            assert getsignal(signal.SIGTERM) is signal.SIG_DFL
+            chain()
+            terminate_and_go_on()
+    case "chained earlier":
+        chain()
+        with member():
+            terminate_and_go_on()
+    case "chained over a thread's member":
+        starter = threading.Thread(target=(cluster := member()).start)
+        starter.start()
+        starter.join()
+        chain()
+        terminate_and_go_on()
+    case "removed from asyncio":
+        asyncio.run(remove_handler())
+    case "removed from uvloop":
+        import uvloop
+
+        uvloop.run(remove_handler())
+    case "restored before a long call":
+        with member():
+            signal.signal(signal.SIGTERM, signal.signal(signal.SIGTERM, signal.SIG_IGN))
+            terminate_in_long_call()
+    case "invalid handler":
+        with member():
+            try:
+                signal.signal(signal.SIGTERM, None)
+            except TypeError:
+                terminate_in_long_call()
+    case "holding the GIL":
+        with member():
+            hold_gil("true")
+    case "turned off, holding the GIL":
+        with member(leave_at_sigterm=False):
+            hold_gil(f"while grep -qs 'State:.[RS]' /proc/{os.getpid()}/status; do sleep 0.1; done")
     case "blocking":
         with member():
             terminate_and_go_on()
@@ -80,8 +153,7 @@ match HOW:
         threading.Thread(target=on_thread).start()
     case "in a long call":
         with member():
-            threading.Timer(0.2, terminate).start()
-            hashlib.pbkdf2_hmac("sha512", b"", b"", 2**31 - 1)
+            terminate_in_long_call()
     case "holding the library's lock":
         with member() as cluster:
             with cluster._cluster._feed.lock:
@@ -115,7 +187,7 @@ match HOW:
             assert children == 5 * [-signal.SIGTERM], children
         assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
         with member():
-            before = signal.signal(signal.SIGTERM, lambda *given: calls.append(before(*given)))
+            signal.signal(signal.SIGTERM, lambda *given: calls.append(given))
             terminate()
         terminate()
         with member():
@@ -149,7 +221,9 @@ def run(seed, how, path="", launcher=()):
                 "started on a thread",
                 "holding the library's lock",
                 "second member",
-                "around uvicorn",
+                "restored before a long call",
+                "invalid handler",
+                "holding the GIL",
             )
         ),
     ],
@@ -157,8 +231,26 @@ def run(seed, how, path="", launcher=()):
 def test_the_member_leaves_and_the_signal_ends_the_process(how):
     with founder() as (cluster, changes):
         done = run(cluster, how)
-        assert (done.returncode, done.stderr) == (-signal.SIGTERM, "")
-        assert done.stdout == ("shut down\n" if how == "around uvicorn" else "")
+        assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGTERM, "", "")
+        assert removal(changes).left
+
+
+@pytest.mark.parametrize(
+    "how",
+    [
+        "chained later",
+        "chained earlier",
+        "removed from asyncio",
+        *(
+            pytest.param(how, marks=pytest.mark.verify)
+            for how in ("around uvicorn", "removed from uvloop", "chained over a thread's member")
+        ),
+    ],
+)
+def test_the_member_leaves_once_the_program_has_restored_the_default(how):
+    with founder() as (cluster, changes):
+        done = run(cluster, how)
+        assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGTERM, "shut down\n", "")
         assert removal(changes).left
 
 
@@ -172,7 +264,7 @@ def test_a_member_with_exclusive_work_leaves():
 
 
 @pytest.mark.verify
-@pytest.mark.parametrize("how", ["turned off", "durable"])
+@pytest.mark.parametrize("how", ["turned off", "turned off, holding the GIL", "durable"])
 def test_other_members_do_not_leave(how, tmp_path):
     with founder() as (cluster, _):
         done = run(cluster, how, tmp_path / "state")
