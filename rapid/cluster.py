@@ -110,7 +110,8 @@ class Cluster(Lifetime):
             itself.
         leave_at_sigterm: Whether this member leaves at a SIGTERM that the program neither handles nor
             ignores. The signal then ends the process, after ``settings.lease`` and ``settings.exit_timeout``
-            at the latest.
+            at the latest. A call that holds the GIL delays both until it returns; with False, the process
+            ends at once.
 
     Raises:
         EndpointError: An address is not valid.
