@@ -103,7 +103,7 @@ def _is_ipv6(host: str) -> bool:
     return True
 
 
-PROTOCOL_LEVEL = 5
+PROTOCOL_LEVEL = 6
 """The level of the protocol that this version speaks."""
 LEVEL_0_1 = 2
 """The level of version 0.1: members that do not vote, updates and leases."""
@@ -113,8 +113,15 @@ LEVEL_0_3 = 4
 """The level of version 0.3; docs/design.md lists its features."""
 LEVEL_0_4 = 5
 """The level of version 0.4: a member holds locks only while the views show its offer."""
+LEVEL_0_5 = 6
+"""The level of version 0.5; docs/design.md lists its features."""
 SENDER_KEY = "rapid.sender"
-"""In the metadata of a process that has joined only to send an adapter's messages."""
+"""In the metadata of a process that rings and leaders skip: it has joined only to send an adapter's messages,
+or it is sick. Version 0.4 knows this key, and so derives the same owners from a view with sick members."""
+SICK = "sick"
+"""The value of ``SENDER_KEY`` while a member fails its self-check."""
+SICK_KEY = "rapid.sick"
+"""The metadata key in which a sick member gives the reason."""
 LEVEL_KEY = "rapid.level"
 """The metadata key in which a durable member states its level, since its state file keeps its node id."""
 _LEVEL_MARK = b"rpd\xfe"
@@ -231,6 +238,11 @@ class Member:
     def __post_init__(self) -> None:
         if type(self.metadata) is not Metadata:
             object.__setattr__(self, "metadata", checked_metadata(self.metadata))
+
+    @property
+    def sick(self) -> str | None:
+        """Why the member fails its ``self_check``; None if it passes, or has none. Never empty."""
+        return (self.metadata.get(SICK_KEY) or SICK) if self.metadata.get(SENDER_KEY) == SICK else None
 
 
 def level_of(member: Member) -> int:

@@ -99,11 +99,15 @@ class MemberStatus:
     """Whether this member has exclusive work or locks that cannot be served, although it has a quorum: its
     cluster is outranked, or for 10 leases it got no lease or no call from the grantor, or it is a
     new grantor that cannot reach all members. ``reason`` says which."""
+    sick: str | None = None
+    """Why this member fails its ``self_check``, also before a view shows it; otherwise None."""
+    health_check_differs: tuple[Endpoint, ...] = ()
+    """Its observers and subjects that have a ``health_check`` while it has none, or the reverse."""
 
     @property
     def is_ready(self) -> bool:
-        """Whether the member is in a view with a quorum, and none of its work hangs or is blocked."""
-        return self.state.is_ready and not (self.hung or self.work_blocked)
+        """Whether the member is in a view with a quorum, is not sick, and has no hung or blocked work."""
+        return self.state.is_ready and not (self.hung or self.work_blocked or self.sick)
 
     @classmethod
     def after(cls, view: View | None, changes: Iterable[Change]) -> MemberStatus:
