@@ -29,10 +29,11 @@ class Fault:
     seconds: float
     """How long it lasts."""
     to: Located | Iterable[Located] | None = None
-    """For ``"cut"``, the receivers that ``hosts`` do not reach; None means all."""
+    """For ``"cut"``, ``"firewall"``, ``"reject"``, ``"egress"`` and ``"mtu"``, the receivers that ``hosts``
+    do not reach; None means all."""
     amount: float | None = None
-    """The fraction of ``"loss"``, the most seconds of ``"slow"``, the rate of ``"drift"``, or the seconds of
-    ``"jump"``."""
+    """The fraction of ``"loss"``, the most seconds of ``"slow"``, the rate of ``"drift"``, the seconds of
+    ``"jump"``, or the bytes of ``"mtu"``."""
 
     def __post_init__(self) -> None:
         for name in ("at", "seconds"):

@@ -16,7 +16,7 @@ from rapid.testing.faults import ActiveFault, Fault
 from rapid.testing.network import Located, each_of
 
 if TYPE_CHECKING:
-    from rapid.testing.virtual_faults import VirtualFaults
+    from rapid.testing.connection_faults import ConnectionFaults
 
 OwnKind = Callable[[str, float], Awaitable[object]]
 Kinds = Iterable[str | OwnKind] | Mapping[Any, float]
@@ -35,12 +35,23 @@ KINDS = {
     "drift": 0.5,
     "jump": 0.5,
 }
-"""The kinds of faults, and how often each is drawn."""
-_ENDING = frozenset({"crash", "power_off", "restart"})
-_HIDING = frozenset({"partition", "cut", "loss", "slow"})
+"""The default kinds of faults, and how often each is drawn. A change would give users' seeds other runs."""
+CONNECTION_KINDS = {
+    "firewall": 1,
+    "reject": 1,
+    "egress": 1,
+    "sever": 1.5,
+    "mtu": 1,
+    "balance": 0.5,
+    "proxy": 1,
+}
+ALL_KINDS = KINDS | CONNECTION_KINDS
+_ENDING = frozenset({"crash", "power_off", "restart", "proxy"})
+_DIRECTED = frozenset({"cut", "firewall", "reject", "egress", "mtu"})
+_HIDING = _DIRECTED | {"partition", "loss", "slow", "sever", "balance"}
 _DISABLING = _ENDING | _HIDING | {"suspend", "sleep"}
 """The kinds that can take a member's vote away."""
-_MEASURED = frozenset({"loss", "slow", "drift", "jump"})
+_MEASURED = frozenset({"loss", "slow", "drift", "jump", "mtu"})
 RETRY, RETRIES = 0.25, 20
 """A fault that would cost the quorum is drawn again after so many seconds, so many times."""
 LINGERS = 2
@@ -49,6 +60,7 @@ LINGERS = 2
 
 def read_kinds(kinds: Kinds | None) -> tuple[dict[str, float], dict[str, OwnKind]]:
     """Return the weight of each kind, and the user's own kinds by name."""
+    kinds = ALL_KINDS if kinds == "all" else kinds
     given: Any = KINDS if kinds is None else [kinds] if isinstance(kinds, str) or callable(kinds) else kinds
     if not isinstance(given, Iterable):
         raise SettingsError("kinds", f"expected a list such as ['crash', 'partition'], not {kinds!r}")
@@ -57,10 +69,11 @@ def read_kinds(kinds: Kinds | None) -> tuple[dict[str, float], dict[str, OwnKind
     for kind in given:
         name = getattr(kind, "__name__", "") if callable(kind) else kind
         if not callable(kind):
-            _require_kind(name, KINDS)
+            _require_kind(name, ALL_KINDS)
         elif not name.isidentifier() or name in KINDS or own.setdefault(name, kind) != kind:
             raise SettingsError("kinds", f"{kind!r} needs a name of its own; define it with async def")
-        weights[name] = given[kind] if isinstance(given, Mapping) else KINDS.get(name, 1)
+        usual = 1 if callable(kind) else ALL_KINDS[name]
+        weights[name] = given[kind] if isinstance(given, Mapping) else usual
         require_number("kinds", weights[name])
     if not (all(0 <= weight < inf for weight in weights.values()) and any(weights.values())):
         raise SettingsError("kinds", f"expected at least one kind, and weights from 0, not {kinds!r}")
@@ -84,7 +97,7 @@ class Nemesis:
 
     def __init__(
         self,
-        network: VirtualFaults,
+        network: ConnectionFaults,
         seconds: float,
         targets: list[str],
         own: dict[str, OwnKind],
@@ -116,9 +129,9 @@ class Nemesis:
         self, random: Random, weights: dict[str, float], intensity: float, longest: float
     ) -> None:
         """Schedule the times and kinds of faults. Victims are drawn later, by the state of the cluster."""
-        if not _ENDING.isdisjoint(weights):
+        if not _ENDING.isdisjoint(map(self._built_in, weights)):
             self._require_programs(self._targets)
-        if self._keeps_quorum and not _DISABLING.isdisjoint(weights):
+        if self._keeps_quorum and not _DISABLING.isdisjoint(map(self._built_in, weights)):
             self._require_spare_member()
         # a duration is longest * u * u, with the mean longest / 3
         rate = 3 * intensity / longest
@@ -143,6 +156,10 @@ class Nemesis:
         # aside, so that a run with the list of the faults that struck equals the run that drew them
         self._network._scheduler.call_aside(self._began + at, lambda: None if self._is_over else action())
 
+    def _built_in(self, kind: str) -> str:
+        """Return the kind, or "" for a user's own, which may have the name of a kind from a later release."""
+        return "" if kind in self._own else kind
+
     # drawing
 
     def _try(self, random: Random, kind: str, at: float, longest: float, retries: int) -> None:
@@ -159,15 +176,17 @@ class Nemesis:
             return None
         random.shuffle(running)
         fault = Fault(kind, running[0], at=at, seconds=seconds)
+        kind = self._built_in(kind)
         if kind in ("crash", "power_off", "partition") and len(running) > 1 and random.random() < 0.3:
             most = len(running) - (kind == "partition")
             group = sorted(running[: random.randint(1, most)])
             return replace(fault, hosts=group if len(group) > 1 else group[0])
-        if kind == "cut":
+        if kind in _DIRECTED:
             ways: list[tuple[str | None, str | None]] = [(running[0], None), (None, running[0])]
             ways += [(running[0], other) for other in running[1:2]]
             source, target = random.choice(ways)
-            return replace(fault, hosts=source, to=target)
+            size = random.choice([500, 1400]) if kind == "mtu" else None
+            return replace(fault, hosts=source, to=target, amount=size)
         if kind == "loss" and random.random() < 0.5:
             return replace(
                 fault, hosts=None, amount=random.choice([0.01, 0.1 if self._keeps_quorum else 0.3])
@@ -185,12 +204,14 @@ class Nemesis:
 
     def _find_victims(self, kinds: frozenset[str], lingering: float = 0.0) -> set[str]:
         since = self._network.now - lingering
-        lasting = (one for one in self._strikes if one.fault.kind in kinds and one.ended > since)
+        lasting = (
+            one for one in self._strikes if self._built_in(one.fault.kind) in kinds and one.ended > since
+        )
         return {name for strike in lasting for name in strike.victims}
 
     def _spares_quorum(self, fault: Fault) -> bool:
         """Return whether a healthy majority of the voters remains, and no second cluster can arise."""
-        if fault.kind not in _DISABLING or not (victims := set(_name_victims(fault))):
+        if self._built_in(fault.kind) not in _DISABLING or not (victims := set(_name_victims(fault))):
             return True
         network, lingering = self._network, LINGERS * self._network.settings.probe_interval
         statuses = {name: status for name in network._names().values() if (status := network.status(name))}
@@ -227,18 +248,19 @@ class Nemesis:
         """Check a given fault, and return it with the names of its hosts."""
         if not isinstance(fault, Fault):
             raise SettingsError("faults", f"expected a list of rapid.testing.Fault, not of {fault!r}")
-        _require_kind(fault.kind, [*KINDS, *self._own])
+        _require_kind(fault.kind, [*ALL_KINDS, *self._own])
+        kind = self._built_in(fault.kind)
         problems = {
             f"begins after the {self._seconds:g} s of the call": fault.at >= self._seconds,
-            "needs an amount": fault.kind in _MEASURED and fault.amount is None,
-            "takes no amount": fault.kind not in _MEASURED and fault.amount is not None,
-            "takes no argument to": fault.kind != "cut" and fault.to is not None,
-            "needs a host": fault.hosts is None and fault.kind not in ("cut", "loss", "slow"),
+            "needs an amount": kind in _MEASURED and fault.amount is None,
+            "takes no amount": kind not in _MEASURED and fault.amount is not None,
+            "takes no argument to": kind not in _DIRECTED and fault.to is not None,
+            "needs a host": fault.hosts is None and kind not in {*_DIRECTED, "loss", "slow", "sever"},
         }
         for problem in filter(problems.get, problems):
             raise SettingsError("faults", f"{fault!r} {problem}")
         fault = replace(fault, hosts=self._name(fault.hosts), to=self._name(fault.to))
-        self._require_programs(_name_victims(fault) if fault.kind in _ENDING else [])
+        self._require_programs(_name_victims(fault) if kind in _ENDING else [])
         return fault
 
     def _require_programs(self, names: list[str]) -> None:
@@ -310,8 +332,26 @@ class Nemesis:
                 return [network.link(fault.hosts, latency=(amount / 4, amount))]
             case "drift":
                 return [network.drift(name, amount) for name in victims]
-            case _:
+            case "jump":
                 return [network.jump(name, amount) for name in victims]
+            case _:
+                return await self._break_connections(fault, victims)
+
+    async def _break_connections(self, fault: Fault, victims: list[str]) -> Sequence[ActiveFault]:
+        network = self._network
+        match fault.kind:
+            case "firewall" | "reject":
+                return [network.firewall(fault.hosts, fault.to, reject=fault.kind == "reject")]
+            case "egress":
+                return [network.firewall(fault.hosts, fault.to), network.sever(fault.hosts, fault.to)]
+            case "sever":
+                return [network.sever(fault.hosts, both=True)]
+            case "mtu":
+                return [network.limit_packets(fault.hosts, fault.to, size=int(fault.amount or 0))]
+            case "balance":
+                return [network.balance(name, self._targets) for name in victims]
+            case _:
+                return [await network.crash(*victims), network.proxy(*victims)]
 
 
 def _name_victims(fault: Fault) -> list[str]:

@@ -156,14 +156,14 @@ class VirtualFaults(VirtualHosts):
         """Let members reach only those on their own side; see :meth:`Network.partition`."""
         listed = [each_of(side) for side in sides]
         fault = super().partition(*listed)
-        self.note("partition " + " | ".join(_listed(map(self._host, side)) for side in listed))
+        self.note("partition " + " | ".join(list_names(map(self._host, side)) for side in listed))
         return fault
 
     def isolate(self, *members: Located) -> ActiveFault:
         """Cut a group off from all other hosts. Unlike partitions, several such faults can overlap."""
         hosts = self._announce("isolate", members)
         condition = Condition(lambda one, other: (one in hosts) != (other in hosts), {"is_cut": True})
-        return self._impose("isolate", hosts, condition, f"isolate {_listed(hosts)}")
+        return self._impose("isolate", hosts, condition, f"isolate {list_names(hosts)}")
 
     def cut(self, source: Hosts, target: Hosts) -> ActiveFault:
         """Drop the packets of one direction until :meth:`heal` or the end of the fault.
@@ -173,13 +173,13 @@ class VirtualFaults(VirtualHosts):
             target: The same.
         """
         sources, targets = self._hosts(source), self._hosts(target)
-        self.note(text := f"cut from {_listed(sources)} to {_listed(targets)}")
+        self.note(text := f"cut from {list_names(sources)} to {list_names(targets)}")
         named = [*(() if source is None else sources), *(() if target is None else targets)]
         condition = Condition(lambda a, b: a in sources and b in targets and a is not b, {"is_cut": True})
         return self._impose("cut", named, condition, text)
 
     def heal(self) -> None:
-        """End the partition and all cuts. Latency, bandwidth and loss stay."""
+        """End the partition and all cuts. Latency, bandwidth, loss and faults of connections stay."""
         self.note("heal")
         for fault, condition in self._cuts.items():
             if fault.ended == inf:
@@ -228,8 +228,8 @@ class VirtualFaults(VirtualHosts):
                 return not (loss and one is other)  # loopback loses nothing
             return both and other in sources and one in targets
 
-        way = f"between {_listed(sources)} and" if both else f"from {_listed(sources)} to"
-        text = "all links" if is_all else f"links {way} {_listed(targets)}"
+        way = f"between {list_names(sources)} and" if both else f"from {list_names(sources)} to"
+        text = "all links" if is_all else f"links {way} {list_names(targets)}"
         self.note(text, latency=latency, bandwidth=bandwidth, loss=loss)
         given = {"latency": bounds, "bandwidth": bandwidth, "loss": loss}
         condition = Condition(covers, {name: value for name, value in given.items() if value is not None})
@@ -329,11 +329,11 @@ class VirtualFaults(VirtualHosts):
     def _announce(self, fault: str, members: Iterable[Located]) -> list[VirtualHost]:
         if not (hosts := [self._host(member) for member in members]):
             raise SettingsError("members", "none given; name at least one member or address")
-        self.note(f"{fault} {_listed(hosts)}")
+        self.note(f"{fault} {list_names(hosts)}")
         return hosts
 
 
-def _listed(hosts: Iterable[VirtualHost]) -> str:
+def list_names(hosts: Iterable[VirtualHost]) -> str:
     return ",".join(host.machine.name for host in hosts)
 
 

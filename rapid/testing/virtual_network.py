@@ -17,13 +17,14 @@ from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError, StateError
 from rapid.runtime.services.environment import environment
 from rapid.settings import Settings
+from rapid.testing.connection_faults import ConnectionFaults
 from rapid.testing.engine.runner import run_to_end
 from rapid.testing.faults import Fault
 from rapid.testing.nemesis import Kinds, Nemesis, read_kinds
 from rapid.testing.network import Located, Network, each_of
 from rapid.testing.recovery import await_health
 from rapid.testing.shrinking import Attempt, shrink_failure
-from rapid.testing.virtual_faults import VirtualFaults, require_positive
+from rapid.testing.virtual_faults import require_positive
 from rapid.testing.web_server import Application, WebServer, require_factory
 
 Result = TypeVar("Result")
@@ -37,7 +38,7 @@ MOST_FAULTS = 100
 """The most random faults in a second."""
 
 
-class VirtualNetwork(VirtualFaults, Network):
+class VirtualNetwork(ConnectionFaults, Network):
     """Runs real members and your asyncio code on a virtual clock. One seed gives one run, in any process.
 
     Each address is a host with its own clocks and one process. A member, the blocks entered on it, its
@@ -175,8 +176,10 @@ class VirtualNetwork(VirtualFaults, Network):
             seconds: How long faults go on.
             kinds: Some of ``"crash"``, ``"power_off"``, ``"restart"`` (in good order), ``"suspend"``,
                 ``"sleep"``, ``"block"``, ``"partition"``, ``"cut"``, ``"loss"``, ``"slow"``, ``"drift"`` and
-                ``"jump"``; by default all. A mapping gives each a weight. A kind of your own is an async
-                function of the victim's address and the fault's seconds.
+                ``"jump"``, which are the default, and of ``"firewall"``, ``"reject"``, ``"egress"``,
+                ``"sever"``, ``"mtu"``, ``"balance"`` and ``"proxy"``; or ``"all"``. A mapping gives each a
+                weight. A kind of your own is an async function of the victim's address and the fault's
+                seconds.
             intensity: How many faults are in effect at once on average, unless the quorum forbids them.
             longest: The most seconds that a fault lasts. Short faults are more frequent.
             keep_quorum: Whether a majority of the voters always stays healthy, and no member starts while

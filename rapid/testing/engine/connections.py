@@ -26,6 +26,7 @@ RETRANSMISSION_TIMEOUT, LONGEST_TIMEOUT = 0.204, 120.0
 """Linux's bounds, in seconds. The timeout doubles until an acknowledgement arrives."""
 SILENT_AFTER = 1.0
 """The retransmission timeout from which a connection counts as broken for its keepalive."""
+REFUSED = grpc.StatusCode.UNAVAILABLE, "connection refused"
 _OPEN = object()
 
 
@@ -46,6 +47,8 @@ class Pipe:
         """Whether the writer may write no more."""
         self.is_silent = False
         """Whether a packet was lost so often that a keepalive may expire. ``changed()`` announces it."""
+        self.is_severed = False
+        """Whether the network has forgotten this connection, and drops all its packets."""
         self._source, self._target, self._wires = source, target, source.wires
         self._link, self._back = source.wires.link(source, target), source.wires.link(target, source)
         self._changed = changed
@@ -148,15 +151,25 @@ class Pipe:
             wires.scheduler.now + after + low + (high - low) * wires.random.random(), self._arrive
         )
 
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the oldest item cannot pass, even if other connections of this link work."""
+        oldest = self._flying[0] if self._flying else None
+        return self.is_severed or (type(oldest) is bytes and len(oldest) > self._link.largest_packet)
+
     def _is_passable(self) -> bool:
         is_routed, source, target = self._wires.is_routed, self._source, self._target
         # a handshake needs both directions
         is_handshake = bool(self._flying) and self._flying[0] is _OPEN
-        return is_routed(source, target) and (not is_handshake or is_routed(target, source))
+        if is_handshake and (self._link.drops_new or not is_routed(target, source)):
+            return False
+        return is_routed(source, target) and not self.is_blocked
 
     def _arrive(self) -> None:
         if self._is_stalled or not self._is_passable():
             self._stuck += 1
+            if self.is_blocked:
+                self._changed()
         elif self._link.loss or self._back.loss:
             self._transmit(1, RETRANSMISSION_TIMEOUT)
         else:
@@ -175,11 +188,11 @@ class Pipe:
         wires, draw = self._wires, self._wires.random.random
         self._is_stalled = True
         if self._is_passable() and draw() >= self._link.loss:
-            for _ in range(count):
+            while count and not self.is_blocked:
                 self._hand_over()
-            count = 0
+                count -= 1
             # a response repeats the acknowledgement, so that has two chances
-            self._is_stalled = draw() < self._back.loss**2
+            self._is_stalled = draw() < self._back.loss**2 or count > 0
         if self.is_silent != (is_silent := self._is_stalled and timeout > SILENT_AFTER):
             self.is_silent = is_silent
             self._changed()
@@ -231,6 +244,17 @@ class Connection(Stream):
 
     # faults
 
+    @property
+    def ends(self) -> tuple[VirtualHost, VirtualHost]:
+        """The client's host and the server's."""
+        return self._host, self._peer
+
+    def sever(self) -> None:
+        """Drop all further packets, if the connection is open."""
+        if self._server is not None:
+            self._requests.is_severed = self._responses.is_severed = True
+            self._watch_outage()
+
     def reset(self, host: VirtualHost) -> None:
         """End the connection if it belongs to the process that was killed on this host."""
         if host is self._host:
@@ -247,7 +271,7 @@ class Connection(Stream):
     def _watch_outage(self) -> None:
         host, peer, is_routed = self._host, self._peer, self._wires.is_routed
         is_stopped = host.process.is_suspended or peer.process.is_suspended
-        is_silent = self._requests.is_silent or self._responses.is_silent
+        is_silent = any(pipe.is_silent or pipe.is_blocked for pipe in (self._requests, self._responses))
         if is_routed(host, peer) and is_routed(peer, host) and not (is_stopped or is_silent):
             self._outage = None
         elif self._outage is None and self._server is not None:
@@ -286,8 +310,10 @@ class Connection(Stream):
             self._requests.deliver(item)
             if item is EOF:
                 self._responses.shut()
+        elif (link := self._wires.link(self._host, self._peer)).rejects_new:
+            self._end(*REFUSED)
         elif (server := self._peer.servers.get(self._port)) is None or not server.serving:
-            self._end(grpc.StatusCode.UNAVAILABLE, "connection refused")
+            self._end(*(BROKEN if link.has_proxy else REFUSED))
         else:
             self._server = server
             self._requests.window = server.options.get("grpc.http2.lookahead_bytes", WINDOW)

@@ -28,8 +28,6 @@ _FIRST_ADDRESS = int(IPv4Address("250.0.0.1"))
 class Link:
     """The direction from one host to another."""
 
-    __slots__ = ("bandwidth", "busy_until", "is_cut", "latency", "loss")
-
     def __init__(self) -> None:
         self.busy_until = 0.0
         self.reset()
@@ -39,6 +37,10 @@ class Link:
         self.bandwidth = inf
         self.loss = 0.0
         self.is_cut = False
+        self.drops_new = self.rejects_new = self.has_proxy = False
+        self.largest_packet = inf
+        self.choose_backend: Callable[[], VirtualHost] | None = None
+        """Returns the host that gets a new connection in place of the target."""
 
 
 @dataclass(eq=False)
@@ -184,4 +186,7 @@ class VirtualHost:
         return server, server.port
 
     def dial(self, endpoint: Endpoint, options: Options) -> Connection:
-        return Connection(self, self.wires.hosts.get(endpoint.host), endpoint.port, options)
+        peer = self.wires.hosts.get(endpoint.host)
+        if peer is not None and (choose := self.wires.link(self, peer).choose_backend):
+            peer = choose()
+        return Connection(self, peer, endpoint.port, options)

@@ -1,0 +1,111 @@
+"""Faults of connections, as firewalls, tunnels, balancers and proxies cause them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from itertools import cycle
+
+from rapid.arguments import require_bool, require_whole
+from rapid.errors import SettingsError
+from rapid.testing.engine.connections import Connection
+from rapid.testing.engine.wires import Condition, VirtualHost
+from rapid.testing.faults import ActiveFault
+from rapid.testing.network import Located
+from rapid.testing.virtual_faults import VirtualFaults, list_names
+from rapid.testing.virtual_hosts import Hosts
+
+
+class ConnectionFaults(VirtualFaults):
+    """The part of :class:`VirtualNetwork` that breaks some connections of a link, and leaves the others."""
+
+    def firewall(self, source: Hosts, target: Hosts, *, reject: bool = False) -> ActiveFault:
+        """Stop new connections in one direction. Open connections live on, and so does the other direction.
+
+        Args:
+            source: The hosts that cannot connect: a member, an address, a list of these, or None for all.
+            target: The hosts that they cannot connect to.
+            reject: Whether an attempt is refused at once. Otherwise it times out.
+        """
+        require_bool("reject", reject)
+        covers, named, way = self._select_links(source, target, both=False)
+        self.note(text := f"{'reject' if reject else 'drop'} new connections {way}")
+        condition = Condition(covers, {"rejects_new": reject, "drops_new": not reject})
+        return self._impose("firewall", named, condition, text)
+
+    def sever(self, source: Hosts = None, target: Hosts = None, *, both: bool = False) -> ActiveFault:
+        """Let open connections die silently, as when a NAT forgets them. New connections work.
+
+        Args:
+            source: The hosts that have opened the connections, or None for all.
+            target: The hosts that have accepted them, or None for all.
+            both: Whether the connections from ``target`` to ``source`` die too.
+
+        Returns:
+            The fault, which has ended already: the connections stay dead.
+        """
+        covers, named, way = self._select_links(source, target, both=both)
+        self.note(f"sever the connections {way}")
+        for connection in self._wires.connections:
+            if isinstance(connection, Connection) and covers(*connection.ends):
+                connection.sever()
+        with self._track("sever", named, lambda: None) as fault:
+            return fault
+
+    def limit_packets(
+        self, source: Hosts = None, target: Hosts = None, *, size: int = 1400, both: bool = False
+    ) -> ActiveFault:
+        """Lose large packets, as an MTU black hole does. A connection stalls at its first large frame.
+
+        Args:
+            source: The senders, or None for all hosts.
+            target: The receivers, or None for all hosts.
+            size: The bytes of the largest frame that arrives.
+            both: Whether the opposite direction loses them too.
+        """
+        require_whole("size", size, 1)
+        covers, named, way = self._select_links(source, target, both=both)
+        self.note(text := f"lose packets above {size} bytes {way}")
+        return self._impose("limit_packets", named, Condition(covers, {"largest_packet": size}), text)
+
+    def balance(self, address: Located, members: Iterable[Located], *, in_turn: bool = False) -> ActiveFault:
+        """Pass each new connection to an address on to one of several hosts, as a Kubernetes Service does.
+
+        Args:
+            address: The balanced address, usually a new one from :meth:`address`.
+            members: The members or addresses behind it. One where nothing listens refuses its connections.
+            in_turn: Whether they are chosen in turn. Otherwise they are chosen at random.
+        """
+        require_bool("in_turn", in_turn)
+        front, backends = self._host(address), self._hosts(members)
+        if not backends:
+            raise SettingsError("members", "none given; name at least one member or address")
+        self.note(text := f"balance {front.machine.name} over {list_names(backends)}")
+        choose = cycle(backends).__next__ if in_turn else lambda: self._wires.random.choice(backends)
+        condition = Condition(lambda _, target: target is front, {"choose_backend": choose})
+        return self._impose("balance", [front], condition, text)
+
+    def proxy(self, *members: Located) -> ActiveFault:
+        """Put a proxy before hosts, as a service mesh does, so that their ports never refuse a connection.
+
+        While the process behind it is dead, the proxy accepts each connection and closes it.
+        """
+        hosts = self._announce("put a proxy before", members)
+        condition = Condition(lambda _, target: target in hosts, {"has_proxy": True})
+        return self._impose("proxy", hosts, condition, f"proxy before {list_names(hosts)}")
+
+    def _select_links(
+        self, source: Hosts, target: Hosts, *, both: bool
+    ) -> tuple[Callable[[VirtualHost, VirtualHost], bool], list[VirtualHost], str]:
+        """Return a test for the links, the named hosts, and a text. None also stands for later hosts."""
+        require_bool("both", both)
+        sources, targets = (None if hosts is None else self._hosts(hosts) for hosts in (source, target))
+
+        def leads(one: VirtualHost, other: VirtualHost) -> bool:
+            return (sources is None or one in sources) and (targets is None or other in targets)
+
+        def covers(one: VirtualHost, other: VirtualHost) -> bool:
+            return one is not other and (leads(one, other) or (both and leads(other, one)))
+
+        first, second = ("all" if hosts is None else list_names(hosts) for hosts in (sources, targets))
+        way = f"between {first} and {second}" if both else f"from {first} to {second}"
+        return covers, [*(sources or ()), *(targets or ())], way
