@@ -18,7 +18,8 @@ import rapid.discovery
 from rapid import cli
 from rapid.declarative import Placed, Placement, placed_shards
 from rapid.declarative.errors import Superseded
-from rapid.runtime.directory import Registration
+from rapid.runtime.directory import Claim, Registration
+from rapid.runtime.directory_proofs import DirectoryProofs
 from rapid.runtime.state_file import StateFile
 from rapid.ticks.record import Progress
 
@@ -134,6 +135,27 @@ async def test_the_files_of_a_directory_tell_who_is_a_seed_and_who_has_ended(rel
                 assert not reader.ended
         assert await readers["orders"]() == []
         assert set(map(str, readers["orders"].ended)) == {node_id for _, node_id, *_ in members}
+        # only format 2 says that the work ends with the process
+        for _, node_id, *_ in members:
+            assert readers["orders"].has_stopped_work(rapid.NodeId.parse(node_id)) is (release != "0.3.0")
+
+
+@each_release_with("evidence")
+@pytest.mark.skipif(sys.platform == "win32", reason="a directory needs flock")
+def test_a_claim_and_the_mark_of_lasting_work_are_read(release, tmp_path, monkeypatch):
+    import fcntl
+
+    monkeypatch.setattr("rapid.runtime.directory.find_machine", lambda: MACHINE)
+    path = shutil.copytree(RECORDED / release / "evidence", tmp_path / "seeds")
+    stored = STORED[release]["evidence"]
+    with next(path.glob("*.claim")).open() as file, closing(Claim(path, "orders")) as claim:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        assert [one["marks"] for one in claim.make() if one.get("block") == "http"] == [stored["marks"]]
+    with closing(Registration(path, "orders")) as reader:
+        assert not reader.has_stopped_work(node_id := rapid.NodeId.parse(stored["node_id"]))
+        assert node_id in reader.ended
+        assert DirectoryProofs(reader, path, "orders")._has_mark()
+        assert not DirectoryProofs(reader, path, "another")._has_mark()
 
 
 @each_release
@@ -163,7 +185,7 @@ async def test_a_leader_continues_placement_tables(release, tmp_path):
 
 @pytest.mark.parametrize(
     "release",
-    [*(pytest.param(old, marks=pytest.mark.verify) for old in ("0.0.1", "0.1.0", "0.2.0")), "0.3.0"],
+    [*(pytest.param(old, marks=pytest.mark.verify) for old in ("0.0.1", "0.1.0", "0.2.0", "0.3.0")), "0.4.0"],
 )
 def test_benchmark_results_are_reported(release, tmp_path, capsys):
     path = copied("results.sqlite", tmp_path, release)
@@ -194,5 +216,6 @@ FIGURES = {
         "4,321",
         "1 failed",
     ),
+    "0.4.0": ("0.115", "11.1", "103", "50.3", "0.604", "11.2", "123", "rapid small", "4,321", "1 failed"),
 }
 """From the report that each release made of its own file."""

@@ -22,7 +22,7 @@ from .surface import declared, python, running
 
 RELEASES = {
     version: json.loads((Path(__file__).parent / "recorded" / version / "surface.json").read_text())
-    for version in ("0.1.0", "0.2.0", "0.3.0")
+    for version in ("0.1.0", "0.2.0", "0.3.0", "0.4.0")
 }
 RECORDED = RELEASES["0.1.0"]
 OBSERVERS = declared.KINDS | running.KINDS
@@ -75,9 +75,10 @@ def test_a_cluster_takes_each_argument_of_the_release(path, tmp_path):
         "tls": None,
         "failure_detector": rapid.ConsecutiveDetector,
         "health_check": None,
+        "leave_at_sigterm": False,
     }
-    for surface in RELEASES.values():
-        assert {"listen", *arguments} == set(python.parse(surface["signatures"][path]).parameters)
+    signatures = [python.parse(surface["signatures"][path]) for surface in RELEASES.values()]
+    assert {"listen", *arguments} == {name for each in signatures for name in each.parameters}
     assert pkgutil.resolve_name(path)(listen="127.0.0.1:0", **arguments).settings == arguments["settings"]
 
 

@@ -96,6 +96,7 @@ def collect_values():
         "Evicted": (cluster_id, 7, True),
         "QuorumLost": (7,),
         "QuorumRestored": (8,),
+        "VotersDropped": (cluster_id, (endpoint,)),
         "RejoinDelayed": (2.5, "no seed answers"),
         "RejoinFailed": ("no seed answers",),
         "SettingsError": ("k", "too small"),
@@ -134,6 +135,11 @@ def collect_values():
     found["Placed"] = declarative.Placed("placement.sqlite", "shards")
     if hasattr(rapid.discovery, "directory"):
         found["rapid.discovery.directory"] = rapid.discovery.directory
+    if hasattr(rapid.discovery, "witness"):
+        from rapid.testing import Fault
+
+        found["Fault"] = Fault("cut", ["m1"], to="m2", at=1.5, seconds=3)
+        found["Directory"] = rapid.discovery.directory("/run/shop")
     return found | asyncio.run(collect_live_values())
 
 

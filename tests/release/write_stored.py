@@ -237,6 +237,31 @@ async def write_directory(folder):
     return {"directory": members}
 
 
+async def write_evidence(folder):
+    """Keep a directory with an application's claim, and the mark of a member whose work may outlive it."""
+    from rapid.integrations.asgi.identity import claim
+
+    has_read = asyncio.Event()
+
+    async def work(token):
+        assert cluster.lease.expires_at
+        has_read.set()
+        await asyncio.Event().wait()
+
+    with (
+        tempfile.TemporaryDirectory() as scratch,
+        mock.patch("rapid.runtime.directory.find_machine", return_value=MACHINE),
+    ):
+        cluster = rapid.Cluster(
+            "127.0.0.1:0", seeds=rapid.discovery.directory(scratch), cluster_name="orders"
+        )
+        async with cluster, rapid.singleton(cluster, work, exclusive=True), AsyncExitStack() as stack:
+            await claim(stack, cluster, "http", ["shop /carts/{}"])
+            await asyncio.wait_for(has_read.wait(), 30)
+            shutil.copytree(scratch, folder / "evidence")
+            return {"evidence": {"node_id": str(cluster.node_id), "marks": ["shop /carts/{}"]}}
+
+
 def write_results(folder):
     """Run the smallest benchmark, and keep its file and the text of its report."""
     file, root = folder / "results.sqlite", Path(rapid.__file__).parents[1]
@@ -261,5 +286,7 @@ if __name__ == "__main__":
             contents |= asyncio.run(write_work(target))
         if hasattr(rapid, "locks"):
             contents |= asyncio.run(write_seat(target)) | asyncio.run(write_directory(target))
+        if hasattr(rapid.discovery, "witness"):
+            contents |= asyncio.run(write_evidence(target))
         (target / "stored.json").write_text(json.dumps(contents, indent=1) + "\n")
     write_results(target)

@@ -10,6 +10,7 @@ from importlib import import_module
 
 MODULES = (
     "rapid",
+    "rapid.admin",
     "rapid.blocking",
     "rapid.declarative",
     "rapid.declarative.errors",

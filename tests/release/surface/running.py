@@ -19,6 +19,7 @@ import rapid
 from rapid import cli
 
 DATA = {"metadata", "counts", "faults", "observers", "subjects", "/placement .members"}
+DATA |= {"rapid status .members[].status.counters"}
 """Objects whose keys are data."""
 GETS = "/ /members /view /views /alerts /why /events /counters /metrics /livez /readyz /placement"
 PLACEMENT = Path(__file__).parents[1] / "recorded" / "0.1.0" / "placement.sqlite"
@@ -112,6 +113,23 @@ def locks_and_schedules():
     return found
 
 
+def status_and_admin():
+    """Return the JSON keys of ``rapid status``, and the routes that ``Admin`` gives a program's member."""
+    from rapid.admin import Admin
+
+    with _working_member() as cluster, Admin(cluster).serve(0) as url:
+        with rapid.blocking.locks(cluster) as locks, locks.hold("invoice"):
+            found = keys("rapid status", command("status", str(cluster.endpoint), "--timeout", "30"))
+        paths = ("/", "/members", "/view", "/work", "/locks", "/schedules", "/metrics", "/livez", "/readyz")
+        requests = [*(("GET", path, None) for path in paths), ("POST", "/update", {"metadata": {}})]
+        found |= _request_all(url.removeprefix("http://").rstrip("/"), requests)
+    with contextlib.redirect_stdout(io.StringIO()) as output:
+        found.add(
+            f"rapid status without an answer ends with {cli.main(['status', str(cluster.endpoint), '--json'])}"
+        )
+    return found | keys("rapid status", json.loads(output.getvalue()))
+
+
 def _wait_for_stop(shard, token, stop):
     stop.wait()
 
@@ -173,6 +191,7 @@ def _rare_reports():
         rapid.OtherClusterFound(endpoint, cluster_id, 2, False),
         rapid.QuorumLost(1),
         rapid.QuorumRestored(1),
+        rapid.VotersDropped(cluster_id, (endpoint,)),
     ):
         report = json.loads(json.dumps(as_report(change)))
         found |= keys(f"rapid agent: {report['event']}", report)
@@ -303,5 +322,6 @@ KINDS: dict[str, Callable[[], set[str]]] = {
     "fastapi": web,
     "locks and schedules": locks_and_schedules,
     "metrics": metrics,
+    "status": status_and_admin,
     "studies": studies,
 }
