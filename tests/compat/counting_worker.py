@@ -1,6 +1,7 @@
 """A program whose shards count their calls, beside a schedule. It runs with this checkout and with 0.2.0.
 
-The argument is a JSON object with the arguments of ``rapid.Cluster``. SIGTERM ends the program in order.
+The argument is a JSON object with the arguments of ``rapid.Cluster``. Its ``secret`` and ``witness`` are paths
+of files. SIGTERM ends the program in order.
 """
 
 import asyncio
@@ -20,6 +21,8 @@ PERIOD = 2
 """Seconds between two ticks."""
 PAUSE = 0.02
 """Seconds between two calls of one member."""
+WITNESS_WAIT = 20
+"""Seconds: the shortest that the lease of ``serving_worker.py`` allows."""
 PADDING = {SHARDS[0]: b" " * 2_500_000}
 """One shard's requests and responses take several frames, whose sizes differ between releases."""
 
@@ -76,6 +79,10 @@ async def main(options, activities):
 
     ending, counters = asyncio.Event(), Counters()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, ending.set)
+    if secret := options.pop("secret", None):
+        options["tls"] = rapid.TLS.from_secret_file(secret)
+    if witness := options.pop("witness", None):
+        options["seeds"] = rapid.discovery.witness(rapid.discovery.file(witness), wait=WITNESS_WAIT)
     cluster = rapid.Cluster(**options)
     cluster.subscribe(changed)
     library = str(Path(rapid.__file__).parents[1])

@@ -1,7 +1,9 @@
 """Rolling upgrades from the releases to this checkout, with real processes that do exclusive work."""
 
 import random
+import secrets
 import shutil
+import subprocess
 import sys
 import time
 from collections import Counter
@@ -24,7 +26,7 @@ def run(main, versions, *, brief):
         if brief and version in REPEATED and REPEATED[version] in versions:
             continue
         old = unpack(COMMITS[version])
-        for durable in (True,) if brief else (False, True):
+        for durable in (UPGRADES[version].is_brief_form_durable,) if brief else (False, True):
             folder = BUILD / f"rolling-{version}-{'with' if durable else 'without'}-state"
             shutil.rmtree(folder, ignore_errors=True)
             with Workers(folder) as workers:
@@ -36,6 +38,7 @@ class Upgrade:
     """Replaces the members one at a time. A subclass has their program, and judges their work."""
 
     program = None
+    is_brief_form_durable = True
 
     def __init__(self, workers, old, new, durable):
         self._workers = workers
@@ -64,20 +67,32 @@ class Upgrade:
     def _end(self, host):
         self._workers.terminate(host)
         self._wait(f"the end of member {host}", lambda: host not in self._workers.running)
+        self._list_replicas()
 
     def _start(self, host, version):
         workers, is_new, source = self._workers, host == len(self._addresses), self._sources[version]
         options = {"listen": f"{self._ip}:0" if is_new else self._addresses[host], "seeds": self._addresses}
         if self._durable:
             options["state"] = str(workers.folder / f"state-{host}.sqlite")
-        name = workers.start(host, options, source, program=self.program)
+        name = workers.start(host, options | self._more_options(), source, program=self.program)
         self._versions[name] = version
-        self._wait(f"a view at {name}", lambda: (name, "view") in workers.log.newest)
+        self._wait(f"the port of {name}", lambda: (name, "bound") in workers.log.newest)
         bound = workers.log.newest[name, "bound"]
         if bound["library"] != str(source):
             self._fail(f"{name} imported the library from {bound['library']}, not from {source}")
         if is_new:
             self._addresses.append(bound["endpoint"])
+        self._list_replicas()
+        self._wait(f"a view at {name}", lambda: (name, "view") in workers.log.newest)
+
+    def _more_options(self):
+        return {}
+
+    def _list_replicas(self):
+        """Write the addresses of the running processes into a file, as a platform would list them."""
+        draft = self._workers.folder / "replicas.new"
+        draft.write_text("\n".join(self._addresses[host] for host in sorted(self._workers.running)))
+        draft.replace(self._workers.folder / "replicas")
 
     def _settle(self, step):
         works = self._works_from_now()
@@ -198,7 +213,54 @@ class ServingUpgrade(StatefulUpgrade):
         return lambda: counts() and works()
 
 
-UPGRADES = {"0.1.0": ExclusiveUpgrade, "0.2.0": StatefulUpgrade, "0.3.0": ServingUpgrade}
+class ProtectedUpgrade(ServingUpgrade):
+    """The same with a shared secret. Members without state files also have a witness."""
+
+    is_brief_form_durable = False
+
+    def run(self, *, brief):
+        (self._workers.folder / "secret").write_text(secrets.token_hex(32))
+        outcome = f"{super().run(brief=brief)}; with a secret"
+        if self._durable:
+            return outcome
+        if not brief:
+            self._lose_majority()
+        return f"{outcome} and a witness"
+
+    def _more_options(self):
+        files = {"secret": "secret"} | ({} if self._durable else {"witness": "replicas"})
+        return {option: str(self._workers.folder / name) for option, name in files.items()}
+
+    def _begin(self, members):
+        super()._begin(members)
+        if self._gives_status() or not self._gives_status("--secret-file", self._workers.folder / "secret"):
+            self._fail("rapid status must reach the old members with their secret, and only with it")
+
+    def _gives_status(self, *options):
+        command = [sys.executable, "-m", "rapid", "status", "--timeout", "20", self._addresses[0], *options]
+        done = subprocess.run(
+            command, cwd=self._sources["new"], capture_output=True, timeout=WITHIN, check=False
+        )
+        return done.returncode in (0, 1) and bool(done.stdout)
+
+    def _lose_majority(self):
+        """Leave one member of each version alive. The witness must let the two go on together."""
+        self._end(1)
+        self._start(1, "old")
+        self._settle("the return of an old member")
+        for host in range(2, len(self._addresses)):
+            self._workers.kill(host)
+        self._list_replicas()
+        self._wait("a new cluster of the survivors", self._workers.agree)
+        self._wait("their work", StatefulUpgrade._works_from_now(self))
+
+
+UPGRADES = {
+    "0.1.0": ExclusiveUpgrade,
+    "0.2.0": StatefulUpgrade,
+    "0.3.0": ServingUpgrade,
+    "0.4.0": ProtectedUpgrade,
+}
 """The check for each release. 0.0.1 has no exclusive work; see ``first_release.py``."""
-REPEATED = {"0.2.0": "0.3.0"}
+REPEATED = {"0.2.0": "0.3.0", "0.3.0": "0.4.0"}
 """The brief form omits an upgrade whose whole program also runs in the upgrade from a later release."""
