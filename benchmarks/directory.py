@@ -94,7 +94,7 @@ def main() -> None:
                 yield Result("directory", system, WORKERS, values, kind)
 
     parser = argparse.ArgumentParser(prog="python -m benchmarks.directory", description=__doc__)
-    parser.add_argument("--release", default="633215b", metavar="COMMIT", help="(default: that of 0.3.0)")
+    parser.add_argument("--release", default="d1493ad", metavar="COMMIT", help="(default: that of 0.4.0)")
     parser.add_argument("--rounds", type=int, default=3, help="the table has their medians (default: 3)")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as release:

@@ -18,8 +18,8 @@ from statistics import median
 from benchmarks.output import Result, record
 
 ROOT = Path(__file__).parents[2]
-RELEASE = "633215b"
-"""The commit of 0.3.0."""
+RELEASE = "d1493ad"
+"""The commit of 0.4.0."""
 CASES = {"1 MB": (False, 1_000_000), "local, 64 B": (True, 64), "remote, 64 B": (False, 64)}
 """Whether the caller owns the shard, and the bytes in each direction."""
 
@@ -51,7 +51,7 @@ class Echo:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.calls.ratios", description=__doc__)
-    parser.add_argument("--release", default=RELEASE, metavar="COMMIT", help="(default: that of 0.3.0)")
+    parser.add_argument("--release", default=RELEASE, metavar="COMMIT", help="(default: that of 0.4.0)")
     parser.add_argument("--rounds", type=int, default=5, help="the table has their medians (default: 5)")
     parser.add_argument("--seconds", type=float, default=0.5, help="of each turn (default: 0.5)")
     record(compare(parser.parse_args()))

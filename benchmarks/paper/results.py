@@ -24,6 +24,7 @@ _LABELS = {
     "rapid-release": "0.1.0",
     "rapid-0.2.0": "0.2.0",
     "rapid-0.3.0": "0.3.0",
+    "rapid-0.4.0": "0.4.0",
     "zookeeper": "ZooKeeper",
 }
 

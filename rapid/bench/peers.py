@@ -91,6 +91,7 @@ PEERS = (
     Peer("rapid-release-voters", "0.1.0", "release", gives_up=True, voters=5),
     Peer("rapid-0.2.0", "0.2.0", "release-0.2.0", gives_up=True),
     Peer("rapid-0.3.0", "0.3.0", "release-0.3.0", gives_up=True),
+    Peer("rapid-0.4.0", "0.4.0", "release-0.4.0", gives_up=True),
 )
 
 

@@ -58,9 +58,9 @@ def test_the_kit_imports_a_moved_module_from_where_the_release_has_it(tmp_path) 
 
 @pytest.mark.verify
 def test_the_table_has_the_last_releases(capsys) -> None:
-    main(["--seeds", "1", "--releases", "0.2.0", "0.3.0", "--only", "is killed$|owners are idle"])
+    main(["--seeds", "1", "--releases", "0.2.0", "0.3.0", "0.4.0", "--only", "is killed$|owners are idle"])
     heading, _, killed, idle, *_, remark = capsys.readouterr().out.splitlines()
-    assert heading.replace(" ", "") == "|story|0.2.0|0.3.0|main|"
-    assert killed.count("1 view") == 3
-    assert idle.count("frames/s") == 2
+    assert heading.replace(" ", "") == "|story|0.2.0|0.3.0|0.4.0|main|"
+    assert killed.count("1 view") == 4
+    assert idle.count("frames/s") == 3
     assert remark == "0.2.0 cannot run some stories: it has no virtual time for real members."
