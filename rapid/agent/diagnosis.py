@@ -158,6 +158,7 @@ _FAILURE_REMEDIES = {
         "Give this command the members' secret or certificates; during a rotation, both secrets. If they use"
         " no TLS, give it neither, and unset RAPID_SECRET. An HTTP port fails in the same way."
     ),
+    Failure.CLOSED: "If its process has ended, start it again. If it runs, raise its limit of open files.",
     Failure.BUSY: "Another client asks it more than ten times a second. Try again.",
     Failure.INVALID: "Give the address that the member listens on, not that of an HTTP port.",
 }

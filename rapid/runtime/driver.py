@@ -308,7 +308,7 @@ class Driver:
                 self._discovery.close()
             if self._checks is not None:
                 await self._checks.close()
-            await transport.close()
+            await transport.close(is_planned_stop=options.durable and self._error is None)
 
     def _begin(self) -> None:
         self._has_begun = True

@@ -1,41 +1,108 @@
-"""Explains failed TLS handshakes from the texts of gRPC's errors. Does not import the modules for TLS."""
+"""Explains connections that end before a stream opens: by a difference in TLS, or for another cause."""
 
 from __future__ import annotations
 
+import asyncio
 import re
+from collections.abc import Sequence
+from contextlib import closing
 
-_UNVERIFIED = r"certificate_verify_failed(?:: (?P<why>[^:]+))?"
+HELLO_TIMEOUT = 1.0
+"""Seconds for the connection that finds out whether a peer speaks TLS."""
+CLOSED = (
+    "it closed the connection at once: it is at its limit of connections, is ending, or is a proxy with no"
+    " process behind it"
+)
+CLOSED_UNEXPLAINED = f"{CLOSED}; or its TLS differs"
+
+_FAILED = "TLS handshake failed"
+_REJECTED = "it closed the connection during the TLS handshake"
 _ONLY_TLS = (
     "it closed the connection at once; perhaps it speaks only TLS, and needs a secret or a certificate"
 )
+_UNVERIFIED = r"certificate_verify_failed(?:: (?P<why>[^:]+))?"
+_CLOSURES = (
+    "socket closed",
+    "reset by peer",
+    "broken pipe",
+    "handshake read",
+    "handshake write",
+    "end of tcp",
+)
+_TLS_RECORDS = (b"\x15\x03", b"\x16\x03")
+"""The first bytes of an alert, and of a handshake."""
+
+
+def is_tls_mismatch(reason: str) -> bool:
+    """Return whether a reason of this module shows a running process whose secret or TLS differs."""
+    return reason.startswith((_FAILED, _REJECTED, _ONLY_TLS))
+
+
+def is_closure(details: str) -> bool:
+    """Return whether gRPC says only that the peer has closed the connection."""
+    return any(sign in details.lower() for sign in _CLOSURES)
+
+
+async def explain_closure(addresses: Sequence[str], port: int, *, secure: bool, secret: bool) -> str:
+    """Explain a connection that the peer has closed at once, by beginning a handshake on a second one.
+
+    A full server, a proxy without a process and a rejected handshake all look the same to gRPC.
+    """
+    try:
+        async with asyncio.timeout(HELLO_TIMEOUT):
+            answer = await _say_hello(addresses, port)
+    except (OSError, ImportError):  # also a timeout, or a Python without ssl
+        return CLOSED_UNEXPLAINED
+    if answer not in _TLS_RECORDS:
+        return f"{_FAILED}: it does not speak TLS" if answer and secure else CLOSED
+    if not secure:
+        return _ONLY_TLS
+    if secret:
+        return f"{_REJECTED}; perhaps the secrets differ, and it does not accept this member's first one"
+    return f"{_REJECTED}; perhaps this member's certificate is not valid under its ca"
+
+
+async def _say_hello(addresses: Sequence[str], port: int) -> bytes:
+    """Send the first message of TLS, and return the first bytes of the answer; none if the peer closes."""
+    import ssl
+
+    context, hello = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.MemoryBIO()
+    context.check_hostname = False  # the handshake is never completed
+    context.set_alpn_protocols(["h2"])
+    try:
+        context.wrap_bio(ssl.MemoryBIO(), hello).do_handshake()
+    except ssl.SSLWantReadError:
+        message = hello.read()
+    for address in addresses:
+        try:
+            reader, writer = await asyncio.open_connection(address, port)
+            with closing(writer):
+                writer.write(message)
+                return await reader.readexactly(2)
+        except (ConnectionError, EOFError):
+            continue
+    return b""
 
 
 def handshake_problem(details: str, *, secure: bool, secret: bool = False) -> str | None:
-    """Explain why a connection failed; None when TLS was not the reason.
+    """Explain a handshake that this side has ended; None when TLS was not the reason.
 
-    gRPC has no error codes for this, only texts, and not even a text when the other end rejected the
-    handshake. ``secret`` says whether this member's TLS is derived from a secret.
+    gRPC has no error codes for this, only texts. ``secret`` says whether this member's TLS is derived from a
+    secret.
     """
     text = details.lower()
     if not secure:
-        closed = "socket closed" in text
-        return _ONLY_TLS if closed else None
+        return None
     if "wrong_version_number" in text:
-        return "TLS handshake failed: it does not speak TLS"
+        return f"{_FAILED}: it does not speak TLS"
     if unverified := re.search(_UNVERIFIED, details, re.IGNORECASE):
         if secret:
-            return "TLS handshake failed: the secrets differ, or it uses certificate files and no secret"
+            return f"{_FAILED}: the secrets differ, or it uses certificate files and no secret"
         why = f": {unverified['why'].strip()}" if unverified["why"] else ""
-        return f"TLS handshake failed: its certificate is not valid under this member's ca{why}"
+        return f"{_FAILED}: its certificate is not valid under this member's ca{why}"
     if "hostname verification" in text or "peer name" in text:
-        return "TLS handshake failed: its certificate does not name it"
-    if "handshake" in text:
-        return f"TLS handshake failed: {details}"
-    if "socket closed" in text or "reset by peer" in text or "broken pipe" in text:
-        cause = (
-            "the secrets differ, and it does not accept this member's first one"
-            if secret
-            else "this member's certificate is not valid under its ca"
-        )
-        return f"it closed the connection during the TLS handshake; perhaps {cause}"
+        return f"{_FAILED}: its certificate does not name it"
+    # a handshake also times out with a suspended process
+    if "handshake" in text and ("ssl" in text or "tsi_" in text) and not is_closure(details):
+        return f"{_FAILED}: {details}"
     return None

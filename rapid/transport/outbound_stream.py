@@ -15,7 +15,7 @@ from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
 from rapid.transport.capacity import Openings
 from rapid.transport.grpc_options import channel_options
-from rapid.transport.handshake import handshake_problem
+from rapid.transport.handshake import is_tls_mismatch
 from rapid.transport.resolver import Resolver, explained, is_address
 from rapid.transport.streams import ENDED, METHOD, SERVER_METADATA, Stream, StreamHost
 
@@ -46,6 +46,9 @@ class Dialler(StreamHost, Protocol):
     async def listens(self, addresses: Sequence[str], port: int) -> bool:
         """Return whether a process is known to listen there; see :func:`tcp_listens`."""
 
+    async def explain_handshake(self, details: str, addresses: Sequence[str], port: int) -> str | None:
+        """Return why a connection has ended before its stream opened; None if it never connected."""
+
     def stream_opened(self, endpoint: Endpoint) -> None:
         """Handle that the stream to this peer is open."""
 
@@ -73,6 +76,7 @@ class OutboundStream(Stream):
         self._channel: grpc.aio.Channel | None = None
         self._call: Any = None  # grpc's call types are generic in ways that its stubs get wrong
         self._open = False
+        self._addresses: Sequence[str] = ()
         self._reading: asyncio.Task[None] | None = None
 
     def close(self) -> None:
@@ -122,7 +126,7 @@ class OutboundStream(Stream):
         timeout = max(CONNECT_TIMEOUT, settings.probe_interval)
         if self._failed_at is not None and (pause := self._failed_at + REOPEN - self._loop.time()) > 0:
             await asyncio.sleep(pause)
-        addresses = await resolve(self._host.resolver, self.endpoint.host, timeout)
+        self._addresses = addresses = await resolve(self._host.resolver, self.endpoint.host, timeout)
         if self._failed_at is not None and await self._host.listens(addresses, self.endpoint.port):
             timeout = max(CONNECT_TIMEOUT_BUSY, timeout)
         self._channel = self._host.dial(self.endpoint, addresses, channel_options(settings, timeout))
@@ -154,7 +158,10 @@ class OutboundStream(Stream):
         if self._call is None or not self._call.done():
             self._fail(None, "the stream broke")
             return
-        self._fail(await self._call.code(), str(await self._call.details() or ""))
+        code, details, problem = await self._call.code(), str(await self._call.details() or ""), None
+        if code is grpc.StatusCode.UNAVAILABLE and not self._open:
+            problem = await self._host.explain_handshake(details, self._addresses, self.endpoint.port)
+        self._fail(code, details, problem)
 
     def _fail_locally(self, error: OSError | UnicodeError) -> None:
         """Fail because of an error on this machine, before anything was sent."""
@@ -162,19 +169,15 @@ class OutboundStream(Stream):
             self._host.out_of_descriptors()
         self._fail(None, str(getattr(error, "strerror", None) or error))
 
-    def _fail(self, code: grpc.StatusCode | None, details: str) -> None:
+    def _fail(self, code: grpc.StatusCode | None, details: str, problem: str | None = None) -> None:
         if self.closed:
             return
         text = details.lower()
-        problem = None
         if code is grpc.StatusCode.UNAVAILABLE and not self._open:
-            tls = self._host.tls
-            secure = tls is not None
-            problem = handshake_problem(details, secure=secure, secret=bool(tls and tls.uses_secret))
             # a running process may also close the connection: when it has too many, or rejects the
             # certificate
             refused = "refused" in text
-            if secure and problem:
+            if self._host.tls is not None and problem and is_tls_mismatch(problem):
                 self._host.stats["handshakes_failed"] += 1
             if "too many open files" in text:
                 self._host.out_of_descriptors()

@@ -10,7 +10,10 @@ from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint
 from rapid.protocol.admission.joiner_probes import REASONS
 from rapid.protocol.messages import JoinerUnreachable, JoinReply, JoinStatus, Message
+from rapid.transport.handshake import CLOSED, is_tls_mismatch
 
+STOPPED = "it was stopped in good order"
+"""The details of the status with which a durable member ends its peers' streams. The peers compare them."""
 PEERS_LIMIT = 1024
 """The most peers whose failures are remembered."""
 FORGET_AFTER = 30.0
@@ -54,23 +57,47 @@ class Outages:
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._outages = BoundedDict[Endpoint, Outage](PEERS_LIMIT)
+        self._mismatches = BoundedDict[Endpoint, Outage](PEERS_LIMIT)
+        self._stops = BoundedDict[Endpoint, float](PEERS_LIMIT)
 
     def failed(self, peer: Endpoint, reason: str) -> None:
         """Record that a connection has broken, or has not opened."""
-        now, before = self._clock(), self._outages.get(peer)
-        goes_on = before is not None and now - before.last < FORGET_AFTER
-        self._outages[peer] = Outage(before.first if before and goes_on else now, now, simplify(reason))
+        self._extend(self._outages, peer, reason)
+        if reason == STOPPED:
+            self._stops[peer] = self._clock()
+        elif is_tls_mismatch(reason):
+            self._extend(self._mismatches, peer, reason)
+        elif reason in ("connection refused", CLOSED):
+            self._mismatches.pop(peer, None)
 
     def reached(self, peer: Endpoint) -> None:
         """Record that the peer has answered."""
         self._outages.pop(peer, None)
+        self._mismatches.pop(peer, None)
 
     def current(self) -> dict[Endpoint, Outage]:
         """Return the peers whose last connection has failed a short time ago."""
+        return self._prune(self._outages)
+
+    def mismatches(self) -> dict[Endpoint, Outage]:
+        """Return the peers with which TLS has failed more than once. A single failure may be a restart."""
+        return {peer: one for peer, one in self._prune(self._mismatches).items() if one.last > one.first}
+
+    def take_stop(self, peer: Endpoint) -> bool:
+        """Return whether the peer has just announced a planned stop. Each one explains one removal."""
+        at = self._stops.pop(peer, None)
+        return at is not None and self._clock() - at < FORGET_AFTER
+
+    def _extend(self, outages: dict[Endpoint, Outage], peer: Endpoint, reason: str) -> None:
+        now, before = self._clock(), outages.get(peer)
+        goes_on = before is not None and now - before.last < FORGET_AFTER
+        outages[peer] = Outage(before.first if before and goes_on else now, now, simplify(reason))
+
+    def _prune(self, outages: dict[Endpoint, Outage]) -> dict[Endpoint, Outage]:
         oldest = self._clock() - FORGET_AFTER
-        for peer in [peer for peer, outage in self._outages.items() if outage.last < oldest]:
-            del self._outages[peer]
-        return dict(self._outages)
+        for peer in [peer for peer, outage in outages.items() if outage.last < oldest]:
+            del outages[peer]
+        return dict(outages)
 
 
 class Refusal(NamedTuple):

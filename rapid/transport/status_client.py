@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from enum import StrEnum
+from functools import partial
 from typing import TYPE_CHECKING
 
 from rapid.grpc_import import grpc
 from rapid.transport.grpc_options import call_channel_options
-from rapid.transport.handshake import handshake_problem
+from rapid.transport.handshake import is_tls_mismatch
 from rapid.transport.outbound_stream import await_greeting, explain, resolve
 from rapid.transport.reachability import simplify
 from rapid.transport.status_service import STATUS_METHOD, WITH_MEMBERS
@@ -31,6 +33,8 @@ class Failure(StrEnum):
     OLDER = "older"
     """A gRPC server answers, but does not know the request, as members up to 0.3.0 do."""
     TLS = "tls"
+    CLOSED = "closed"
+    """The connection was accepted and closed, and nothing shows that TLS is the cause."""
     BUSY = "busy"
     INVALID = "invalid"
 
@@ -52,10 +56,11 @@ async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, wi
     try:
         async with asyncio.timeout(seconds):
             addresses = await resolve(transport.resolver, peer.host, seconds)
+            explain_handshake = partial(transport.explain_handshake, addresses=addresses, port=peer.port)
             while True:
                 channel = transport.dial(peer, addresses, call_channel_options(2 * seconds))
                 try:
-                    return await _ask(transport, channel, seconds, with_members)
+                    return await _ask(channel, seconds, with_members, explain_handshake)
                 except NoStatus as problem:
                     if problem.failure is not Failure.BUSY:
                         raise
@@ -69,7 +74,12 @@ async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, wi
         raise NoStatus(Failure.SILENT, str(error)) from None
 
 
-async def _ask(transport: Transport, channel: grpc.aio.Channel, seconds: float, with_members: bool) -> bytes:
+async def _ask(
+    channel: grpc.aio.Channel,
+    seconds: float,
+    with_members: bool,
+    explain_handshake: Callable[[str], Awaitable[str | None]],
+) -> bytes:
     call = channel.stream_stream(STATUS_METHOD)(metadata=(WITH_MEMBERS,) if with_members else ())
     try:
         if await await_greeting(call, seconds):
@@ -89,7 +99,6 @@ async def _ask(transport: Transport, channel: grpc.aio.Channel, seconds: float, 
         raise NoStatus(Failure.REFUSED, "connection refused")
     if "http1" in details or "parsing HTTP/2" in details:
         raise NoStatus(Failure.INVALID, "it does not speak gRPC")
-    tls = transport.tls
-    if problem := handshake_problem(details, secure=tls is not None, secret=bool(tls and tls.uses_secret)):
-        raise NoStatus(Failure.TLS, problem)
+    if problem := await explain_handshake(details):
+        raise NoStatus(Failure.TLS if is_tls_mismatch(problem) else Failure.CLOSED, problem)
     raise NoStatus(Failure.SILENT, simplify(explain(details)))

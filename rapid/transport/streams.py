@@ -256,11 +256,10 @@ class InboundStream(Stream):
         """Whether a frame was received."""
         self.last_received: float = self._loop.time()
 
-    def end(self, why: str) -> None:
-        """Make :meth:`run` end the stream. The reason is sent, so the peer sees that this process is
-        alive."""
+    def end(self, why: str, code: grpc.StatusCode = grpc.StatusCode.RESOURCE_EXHAUSTED) -> None:
+        """Make :meth:`run` end the stream. With the default code the peer sees that this process is alive."""
         if self._running is not None and self._verdict is None:
-            self._verdict = grpc.StatusCode.RESOURCE_EXHAUSTED, why
+            self._verdict = code, why
             self._running.cancel()
 
     def find_source(self) -> str | None:

@@ -25,9 +25,10 @@ from rapid.transport import untraced
 from rapid.transport.capacity import Capacity, Openings, capacity
 from rapid.transport.free_port import try_bind
 from rapid.transport.grpc_options import Options, server_options
+from rapid.transport.handshake import CLOSED, explain_closure, handshake_problem, is_closure
 from rapid.transport.outbound_stream import OutboundStream, tcp_listens
 from rapid.transport.pure_protobuf import warn_of_pure_protobuf
-from rapid.transport.reachability import Outages, Refusals
+from rapid.transport.reachability import STOPPED, Outages, Refusals
 from rapid.transport.resolver import Resolver, is_address, target
 from rapid.transport.status_service import STATUS_METHOD, StatusService
 from rapid.transport.streams import CALLS_METHOD, METHOD, InboundStream, Stream
@@ -165,6 +166,11 @@ class Transport:
         """The streams that peers have opened."""
         return tuple(self._inbound)
 
+    @property
+    def credentials(self) -> Credentials | None:
+        """The certificates in use; None without TLS."""
+        return self._credentials
+
     def load_credentials(self) -> None:
         """Prepare :meth:`dial`. Raises :class:`TLSError` when the certificates are not valid."""
         require_usable()
@@ -274,8 +280,11 @@ class Transport:
         failure = self._failures.get(endpoint)
         return failure[1] if failure else None
 
-    async def close(self) -> None:
-        """Send queued messages for a short time, then end all streams and free the port."""
+    async def close(self, *, is_planned_stop: bool = False) -> None:
+        """Send queued messages for a short time, then end all streams and free the port.
+
+        ``is_planned_stop`` tells the connected peers that this member has not crashed, though it never left.
+        """
         self.closed, self.status.describe = True, None
         if self._sweep is not None:
             self._sweep.cancel()
@@ -286,6 +295,10 @@ class Transport:
             await asyncio.wait(writing, timeout=FLUSH_TIMEOUT)
         for stream in list(self._outbound.values()):
             stream.close()
+        if is_planned_stop:
+            for inbound in self._inbound:
+                inbound.end(STOPPED, grpc.StatusCode.UNAVAILABLE)
+            await asyncio.sleep(0)  # each sends its status before the server stops
         if closing_calls is not None:
             await closing_calls
         self.resolver.close()
@@ -326,6 +339,15 @@ class Transport:
     async def listens(self, addresses: Sequence[str], port: int) -> bool:
         """Return whether a process is known to listen there; see :func:`tcp_listens`."""
         return self._virtual is None and await tcp_listens(addresses, port)
+
+    async def explain_handshake(self, details: str, addresses: Sequence[str], port: int) -> str | None:
+        """Return why a connection has ended before its stream opened; None if it never connected."""
+        secure, secret = self.tls is not None, self.tls is not None and self.tls.uses_secret
+        if (problem := handshake_problem(details, secure=secure, secret=secret)) or not is_closure(details):
+            return problem
+        if self._virtual is not None:
+            return CLOSED
+        return await explain_closure(addresses, port, secure=secure, secret=secret)
 
     def deliver(self, messages: list[Message], stream: Stream) -> None:
         """Deliver messages of a peer, unless the transport is closed."""
