@@ -1,7 +1,7 @@
 """A program whose shards count their calls, beside a schedule. It runs with this checkout and with 0.2.0.
 
-The argument is a JSON object with the arguments of ``rapid.Cluster``. Its ``secret`` and ``witness`` are paths
-of files. SIGTERM ends the program in order.
+The argument is a JSON object with the arguments of ``rapid.Cluster``. Its ``secret`` and ``witness`` are
+paths of files. SIGTERM ends the program in order.
 """
 
 import asyncio

@@ -124,9 +124,8 @@ def status_and_admin():
         requests = [*(("GET", path, None) for path in paths), ("POST", "/update", {"metadata": {}})]
         found |= _request_all(url.removeprefix("http://").rstrip("/"), requests)
     with contextlib.redirect_stdout(io.StringIO()) as output:
-        found.add(
-            f"rapid status without an answer ends with {cli.main(['status', str(cluster.endpoint), '--json'])}"
-        )
+        status = cli.main(["status", str(cluster.endpoint), "--json"])
+    found.add(f"rapid status without an answer ends with {status}")
     return found | keys("rapid status", json.loads(output.getvalue()))
 
 
