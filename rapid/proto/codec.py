@@ -155,6 +155,8 @@ def _pack_probe(message: Probe) -> pb.Probe:
         recent=message.recent,
         cluster_name=message.cluster_name,
         hold=values.embargo(message.embargo),
+        checks=message.checks,
+        applicant=None if message.applicant is None else values.member(message.applicant),
     )
 
 
@@ -172,6 +174,8 @@ def _unpack_probe(raw: pb.Probe, sender: Endpoint) -> Probe:
         raw.recent,
         cluster_name=read_name(raw.cluster_name),
         embargo=values.read_embargo(raw),
+        checks=raw.checks,
+        applicant=values.read_member(raw.applicant) if raw.HasField("applicant") else None,
     )
 
 
@@ -189,6 +193,8 @@ def _pack_probe_ack(message: ProbeAck) -> pb.ProbeAck:
         cluster_name=message.cluster_name,
         hold=values.embargo(message.embargo),
         cleared=message.cleared,
+        examined=message.passed is not None,
+        passed=message.passed,
     )
 
 
@@ -207,6 +213,7 @@ def _unpack_probe_ack(raw: pb.ProbeAck, sender: Endpoint) -> ProbeAck:
         cluster_name=read_name(raw.cluster_name),
         embargo=values.read_embargo(raw),
         cleared=raw.cleared,
+        passed=raw.passed if raw.examined else None,
     )
 
 

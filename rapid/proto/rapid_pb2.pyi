@@ -212,7 +212,7 @@ class Vote(_message.Message):
     def __init__(self, rank: _Optional[_Union[Rank, _Mapping]] = ..., digest: _Optional[bytes] = ..., voters: _Optional[bytes] = ...) -> None: ...
 
 class Probe(_message.Message):
-    __slots__ = ("target", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold")
+    __slots__ = ("target", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "checks", "applicant")
     TARGET_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -224,6 +224,8 @@ class Probe(_message.Message):
     RECENT_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     HOLD_FIELD_NUMBER: _ClassVar[int]
+    CHECKS_FIELD_NUMBER: _ClassVar[int]
+    APPLICANT_FIELD_NUMBER: _ClassVar[int]
     target: bytes
     sequence: int
     cluster_id: bytes
@@ -235,7 +237,9 @@ class Probe(_message.Message):
     recent: bool
     cluster_name: str
     hold: HoldNotice
-    def __init__(self, target: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ...) -> None: ...
+    checks: bool
+    applicant: Member
+    def __init__(self, target: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., checks: _Optional[bool] = ..., applicant: _Optional[_Union[Member, _Mapping]] = ...) -> None: ...
 
 class HoldNotice(_message.Message):
     __slots__ = ("serial", "seconds", "rival", "contact")
@@ -250,7 +254,7 @@ class HoldNotice(_message.Message):
     def __init__(self, serial: _Optional[int] = ..., seconds: _Optional[float] = ..., rival: _Optional[bytes] = ..., contact: _Optional[_Union[Endpoint, _Mapping]] = ...) -> None: ...
 
 class ProbeAck(_message.Message):
-    __slots__ = ("node_id", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "cleared")
+    __slots__ = ("node_id", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "cleared", "examined", "passed")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -263,6 +267,8 @@ class ProbeAck(_message.Message):
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     HOLD_FIELD_NUMBER: _ClassVar[int]
     CLEARED_FIELD_NUMBER: _ClassVar[int]
+    EXAMINED_FIELD_NUMBER: _ClassVar[int]
+    PASSED_FIELD_NUMBER: _ClassVar[int]
     node_id: bytes
     sequence: int
     cluster_id: bytes
@@ -275,7 +281,9 @@ class ProbeAck(_message.Message):
     cluster_name: str
     hold: HoldNotice
     cleared: bool
-    def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ...) -> None: ...
+    examined: bool
+    passed: bool
+    def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
     __slots__ = ("node_id", "protocol", "k", "h", "l", "expected_cluster_id", "attempt", "candidate", "cluster_name")

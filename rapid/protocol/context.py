@@ -20,6 +20,7 @@ from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.known_peers import KnownPeers
 from rapid.protocol.lease.own_lease import OwnLease
 from rapid.protocol.messages import EmbargoNotice, Probe
+from rapid.protocol.observer_checks import ObserverChecks
 from rapid.protocol.options import NodeOptions
 from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import HealthCheckRequest, NetworkQuality
@@ -91,6 +92,7 @@ class Context:
         self.witness: Witness | None = (
             None if options.witness_wait is None else Witness(self, options.witness_wait)
         )
+        self.observer_checks = ObserverChecks(me, own=options.checks)
         self._known_peers = KnownPeers()
 
     @property
@@ -211,12 +213,16 @@ class Context:
 
     def probe(self, member: Member, sequence: int = 0) -> None:
         """Probe a member, by its node id. The ack repeats the sequence number."""
-        probe = Probe(self.me, member.node_id, sequence, *self.position())
+        probe = Probe(self.me, member.node_id, sequence, *self.position(), self.options.checks)
         self.outbox.send(member.endpoint, probe)
 
     def probe_address(self, endpoint: Endpoint, sequence: int = 0) -> None:
         """Probe whichever process is at this address."""
         self.outbox.send(endpoint, Probe(self.me, ANY_NODE, sequence, *self.position()))
+
+    def apply_to(self, observer: Endpoint, applicant: Member) -> None:
+        """Ask a member whether this process, which was evicted, passes its health check."""
+        self.outbox.send(observer, Probe(self.me, ANY_NODE, 0, *self.position(), applicant=applicant))
 
     def probe_without_position(self, endpoint: Endpoint) -> None:
         """Probe an address without naming this cluster, which may be unrelated."""

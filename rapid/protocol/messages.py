@@ -66,6 +66,9 @@ class Probe:
     of members in its view (0 outside a cluster), ``failing`` is how many of them seem to have failed,
     ``quorum_lost`` is whether the sender cannot reach a majority, and ``recent`` whether its cluster has
     granted no lease since it was founded.
+
+    An observer ``checks`` if it has a health check. An evicted process asks for that check by sending itself
+    as the ``applicant``.
     """
 
     sender: Endpoint
@@ -80,12 +83,15 @@ class Probe:
     recent: bool = False
     cluster_name: str = ""
     embargo: EmbargoNotice | None = None
+    checks: bool = False
+    applicant: Member | None = None
 
 
 @dataclass(slots=True)
 class ProbeAck:
     """The answer to a probe. The fields describe the subject, as those of :class:`Probe` describe its
-    sender. It is ``cleared`` if it has a witness, which lets it grant leases."""
+    sender. It is ``cleared`` if it has a witness, which lets it grant leases. ``passed`` is the last result
+    of its health check for the probe's applicant; None without a check or an applicant."""
 
     sender: Endpoint
     node_id: NodeId
@@ -100,6 +106,7 @@ class ProbeAck:
     cluster_name: str = ""
     embargo: EmbargoNotice | None = None
     cleared: bool = False
+    passed: bool | None = None
 
 
 @dataclass(slots=True)

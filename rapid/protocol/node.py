@@ -22,6 +22,7 @@ from rapid.overlay.member import (
 )
 from rapid.protocol import acceptance
 from rapid.protocol.acceptance import AcceptanceContext
+from rapid.protocol.admission import reexamination
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.epoch import Epoch
@@ -417,12 +418,19 @@ class Node:
                 self._context.witness.on_refused(endpoint, now)
         settle(self._parts, now)
 
+    @property
+    def health_check_differs(self) -> tuple[Endpoint, ...]:
+        """The observers that have a health check while this member has none, or the reverse."""
+        return self._context.observer_checks.list_differing(self._context.configuration)
+
     def health_checked(
         self, endpoint: Endpoint, node_id: NodeId, sequence: int, passed: bool, now: float
     ) -> None:
         """Answer the :class:`HealthCheckRequest` with this node id and sequence number."""
         self._advance(now)
-        if sequence:
+        if sequence == reexamination.SEQUENCE:
+            self._parts.reexamination.health_checked(endpoint, node_id, passed)
+        elif sequence:
             steps = self._parts.monitor.health_checked(endpoint, node_id, sequence, passed, now)
             self._follow_monitor(steps, now)
         else:

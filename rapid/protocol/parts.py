@@ -11,6 +11,7 @@ from rapid.detection.failure_detector import WindowedDetector
 from rapid.detection.monitor import Monitor
 from rapid.overlay.member import Endpoint
 from rapid.protocol.admission.join_handler import JoinHandler
+from rapid.protocol.admission.reexamination import Reexamination
 from rapid.protocol.applier import Applier, Apply
 from rapid.protocol.catch_up import CatchUp
 from rapid.protocol.context import Context
@@ -50,6 +51,7 @@ class Parts:
             tick_origin=options.tick_origin,
         )
         self.join_handler = JoinHandler(context, self.monitor, checks=options.checks)
+        self.reexamination = Reexamination(context)
         self.next_election = BootstrapElection(context.me, options.bootstrap_expect, settings)
         """This process' vote for the founder of the next cluster, once most voters of this one have ended."""
         self.catch_up = CatchUp(context)

@@ -149,7 +149,17 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
     standings = st.sampled_from(JoinStatus)
     names = domain.names
     return {
-        Probe: whole(Probe, me, node_ids, domain.sequences, *position, cluster_name=names, embargo=embargoes),
+        Probe: whole(
+            Probe,
+            me,
+            node_ids,
+            domain.sequences,
+            *position,
+            cluster_name=names,
+            embargo=embargoes,
+            checks=st.booleans(),
+            applicant=st.none() | members,
+        ),
         ProbeAck: whole(
             ProbeAck,
             me,
@@ -159,6 +169,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             cluster_name=names,
             embargo=embargoes,
             cleared=st.booleans(),
+            passed=st.none() | st.booleans(),
         ),
         JoinRequest: whole(
             JoinRequest,

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from math import inf
 
 from rapid.detection.backoff import backoff
+from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.outputs import Discover
@@ -48,12 +50,22 @@ def former_members(context: Context) -> list[Endpoint]:
     return context.rng.sample(known, min(len(known), REJOIN_PEERS))
 
 
+def _find_examiners(context: Context) -> tuple[Endpoint, ...]:
+    """Return this process's observer on each ring after its return; none if nobody has a health check."""
+    mine = context.configuration
+    if mine is None or not context.observer_checks.is_checked:
+        return ()
+    cut = Cut.of(joined=[context.member])
+    return (mine if mine.problem(cut) else mine.apply(cut)).observers(context.me)
+
+
 class RejoinCheck:
     """Probes peers as an observer would, until nearly all probes are answered.
 
     A process with bad links would otherwise be admitted and removed again and again, each time with two view
-    changes. After each failed check it waits longer, and looks the seeds up again. ``due`` is the next time
-    to :meth:`wake`, and ``reason`` why the last check failed.
+    changes. So would one that fails the health check of its future observers, which it therefore asks too.
+    While its links are bad it waits longer after each check, and looks the seeds up again. ``due`` is the
+    next time to :meth:`wake`, and ``reason`` why the last check failed.
     """
 
     def __init__(self, context: Context, last_members: Sequence[Endpoint], now: float, pause: float) -> None:
@@ -69,6 +81,8 @@ class RejoinCheck:
         self._asked: dict[int, Endpoint] = {}
         self._answers: dict[Endpoint, int] = {}
         self._prober: Endpoint | None = None
+        self._examiners = _find_examiners(context)
+        self._passed: dict[Endpoint, bool] = {}
         self.due = now + pause
         context.outbox.put(Discover())
 
@@ -82,6 +96,11 @@ class RejoinCheck:
         if target is not None:
             self._answers[target] = self._answers.get(target, 0) + 1
 
+    def examined(self, observer: Endpoint, passed: bool | None) -> None:
+        """Take the result of a health check, if an ack has one."""
+        if passed is not None and observer in self._examiners:
+            self._passed[observer] = passed
+
     def wake(self, now: float) -> bool:
         """Send the next probes, or return whether the check has succeeded."""
         if now < self.due:
@@ -89,18 +108,34 @@ class RejoinCheck:
         if self._rounds < ROUNDS:
             self._probe(now)
             return False
+        if objectors := self._find_objectors():
+            self.reason = f"the application's health check finds it unhealthy at {', '.join(objectors)}"
+            self._reset()
+            self._probe(now)
+            return False
         if self._answers and sum(self._answers.values()) >= HEALTHY_RATIO * ROUNDS * len(self._answers):
             self.due = inf
             return True
         self.reason = self._failure_reason()
         self._context.outbox.put(Discover())
-        self._rounds = 0
-        self._answers.clear()
-        self._asked.clear()
+        self._reset()
         longest = LONGEST_PAUSE * self._settings.probe_interval
         self.due = now + backoff(min(self._pause, longest), self._failures, longest)
         self._failures += 1
         return False
+
+    def _find_objectors(self) -> list[str]:
+        """Return the observers whose health check has failed, if their reports would remove this process."""
+        by_ring = [observer for observer in self._examiners if not self._passed.get(observer, True)]
+        objectors = sorted(set(by_ring))
+        # as in the cut detector, one faulty observer keeps nobody out
+        return list(map(str, objectors)) if len(by_ring) >= self._settings.l and len(objectors) > 1 else []
+
+    def _reset(self) -> None:
+        self._rounds = 0
+        self._answers.clear()
+        self._asked.clear()
+        self._passed.clear()
 
     def _probe(self, now: float) -> None:
         if not self._rounds:
@@ -113,6 +148,8 @@ class RejoinCheck:
             self._sequence += 1
             self._asked[self._sequence] = target
             self._context.probe_address(target, self._sequence)
+        for observer in dict.fromkeys(self._examiners):
+            self._context.apply_to(observer, replace(self._context.preferred, node_id=self._context.node_id))
         timeout = self._settings.probe_timeout
         self.due = now + (timeout if self._rounds == ROUNDS else timeout / 2)
 

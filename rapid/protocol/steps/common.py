@@ -38,6 +38,11 @@ def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: fl
     context = parts.context
     is_cleared = context.witness is not None and context.witness.is_cleared(now)
     ack = ProbeAck(context.me, context.node_id, probe.sequence, *context.position(), is_cleared)
+    if (applicant := probe.applicant) is not None and context.options.checks:
+        # a stranger must not choose what the application's check connects to
+        is_former_member = applicant.endpoint == probe.sender and context.is_known(probe.sender)
+        if is_former_member and ack.size and not ack.quorum_lost and ack.cluster_id == probe.cluster_id:
+            ack.passed = parts.reexamination.examine(applicant, now)
     context.outbox.answer(token, probe.sender, ack)
 
 

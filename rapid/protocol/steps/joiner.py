@@ -111,6 +111,7 @@ def on_ack_of_evicted(parts: Parts, state: Rejoining, ack: ProbeAck, token: Toke
     on_ack(parts, state, ack, token, now)
     if state.check is not None:
         state.check.answered(ack.sequence)
+        state.check.examined(ack.sender, ack.passed)
     if state.forcing is not None:
         state.forcing.heard(ack)
 

@@ -57,6 +57,8 @@ def on_probe(parts: Parts, state: Membership, probe: Probe, token: Token, now: f
     if move is None or probe.target != move.member.node_id:
         common.answer_probe(parts, state, probe, token, now)
         compare(parts, state, probe, token, now)
+        if probe.target == context.node_id:
+            context.observer_checks.probed(probe.sender, state.configuration, checks=probe.checks)
         if probe.sequence == RESUMED and parts.monitor.resumed(probe.sender, now):
             state.epoch.expire_report(probe.sender, now)
         return
@@ -80,6 +82,7 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
         state.forcing.heard(ack)
     if state.seat is not None and state.seat.check is not None:
         state.seat.check.answered(ack.sequence)
+        state.seat.check.examined(ack.sender, ack.passed)
     state.epoch.on_ack(ack.sender, ack.node_id, now)
     if elsewhere is not None or not ack.size:
         state.epoch.on_outsider_ack(ack.sender, ack.node_id, ack.sequence, now)

@@ -1,0 +1,41 @@
+"""Remembers which observers of this member have a health check, as their probes say."""
+
+from __future__ import annotations
+
+from rapid.overlay.bounded import BoundedDict
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import LEVEL_0_5, SENDER_KEY, Endpoint, Member, level_of
+
+PEERS = 256
+"""The most differing peers that are remembered."""
+
+
+class ObserverChecks:
+    """Compares the observers with this member, which has a health check if ``own`` is true."""
+
+    def __init__(self, me: Endpoint, *, own: bool) -> None:
+        self._me, self._own = me, own
+        self._differing = BoundedDict[Endpoint, Member](PEERS)
+        self.is_checked = False
+        """Whether a member with a health check has ever probed this process."""
+
+    def probed(self, sender: Endpoint, mine: Configuration, *, checks: bool) -> None:
+        """Take a probe of this very process, which says whether its sender has a health check."""
+        self.is_checked |= checks
+        if checks is self._own:
+            self._differing.pop(sender, None)
+        # the probes of earlier releases never mention a check
+        elif (peer := mine.member(sender)) is not None and (checks or level_of(peer) >= LEVEL_0_5):
+            self._differing[sender] = peer
+
+    def list_differing(self, mine: Configuration | None) -> tuple[Endpoint, ...]:
+        """Return the present observers that differ from this member."""
+        if not self._differing or mine is None or (me := mine.member(self._me)) is None or _only_sends(me):
+            return ()
+        peers = filter(None, map(self._differing.get, sorted(set(mine.observers(self._me)))))
+        return tuple(peer.endpoint for peer in peers if mine.includes(peer) and not _only_sends(peer))
+
+
+def _only_sends(member: Member) -> bool:
+    """Return whether an adapter has started this member, which cannot be given a check."""
+    return SENDER_KEY in member.metadata and not member.sick

@@ -1,0 +1,42 @@
+"""Clusters in which only some members have a ``health_check``."""
+
+import asyncio
+
+import pytest
+
+from rapid import MemberState
+from rapid.protocol.join.rejoin_check import RejoinCheck
+from rapid.testing import VirtualNetwork
+
+
+async def is_well(member):
+    return "broken" not in member.metadata
+
+
+async def hangs_if_broken(member):
+    return await is_well(member) or await asyncio.Event().wait()
+
+
+async def count_returns(network, check=is_well):
+    """Break a member beside clients without the check, count its returns, and see it return once repaired."""
+    first, _, victim = await network.start(3, health_check=check)
+    for _ in range(3):
+        await network.add(votes=False)
+    await victim.update(metadata={"broken": "yes"})
+    gone = await first.wait_for(predicate=lambda view: victim.endpoint not in view, timeout=60)
+    await asyncio.sleep(30)
+    if returns := first.view.version - gone.version:
+        return returns
+    assert victim.status.state is MemberState.EVICTED
+    await victim.update(metadata={}, timeout=10)
+    return 0
+
+
+@pytest.mark.parametrize("check", [is_well, hangs_if_broken])
+def test_an_unhealthy_member_stays_out_until_it_is_repaired(check):
+    assert VirtualNetwork(seed=0).run(lambda network: count_returns(network, check)) == 0
+
+
+def test_planted_a_member_that_ignores_its_observers_is_readmitted(monkeypatch):
+    monkeypatch.setattr(RejoinCheck, "examined", lambda *_: None)
+    assert VirtualNetwork(seed=0).run(count_returns) > 0
