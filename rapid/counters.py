@@ -58,6 +58,7 @@ COUNTERS: Final[dict[str, str]] = {
     "other_clusters_found": "Other clusters that the application was notified of.",
     "clusters_replaced": "New clusters that this member has formed after most voters had ended.",
     "witnessed_recoveries": "New clusters that this member has entered after its witness dropped voters.",
+    "witness_lags": "Times that the witness listed a new member later than its `wait` tolerates.",
     "witness_lapses": "Times that the witness listed this member again after it had to stop exclusive work.",
     "outranked": "Times that this cluster stopped its exclusive work because another one outranks it.",
     "stand_ins_declined": "Lease requests that this non-voter ignored while it awaited its own lease.",

@@ -188,7 +188,7 @@ class Node:
         self._advance(now)
         context, state = self._context, self._parts.state
         before = context.seeds
-        context.set_seeds(seeds)
+        context.set_seeds(seeds if context.witness is None else context.witness.order_seeds(seeds, now))
         if isinstance(state, Membership):
             self._parts.search.on_lookup(before, now)
         elif state.attempt is not None:
@@ -223,6 +223,12 @@ class Node:
             if isinstance(state, Rejoining) and witness.has_ended:
                 on_cluster_ended(self._parts, state, now)
             settle(self._parts, now)
+
+    @property
+    def witness_lag(self) -> float:
+        """The longest lag of the witness' answers that was too long for its wait, in seconds; or 0."""
+        witness = self._context.witness
+        return 0.0 if witness is None else witness.lag
 
     def witness_obstacle(self, now: float) -> str | None:
         """Return why the witness keeps this member from exclusive work, or None."""

@@ -35,6 +35,8 @@ class NodeOptions:
     """Whether to output a :class:`Save` before the messages that depend on it, for :meth:`Node.restore`."""
     witness_wait: float | None = None
     """Seconds for which a witness must omit an address, if :meth:`Node.listed` brings its answers."""
+    witness_is_current: bool = False
+    """Whether the witness has no cache, so that a listed replica that is silent probably runs."""
     level: int = PROTOCOL_LEVEL
     """The protocol level to speak; a lower one simulates an older version."""
     tick_origin: float | None = None
@@ -48,3 +50,9 @@ class NodeOptions:
         require_consistent(
             merge=bool(self.merge), bootstrap_expect=self.bootstrap_expect, cluster_id=self.cluster_id
         )
+
+    @property
+    def first_join_timeout(self) -> float:
+        """The seconds for the first join. A witness doubles the default, which a name cache can use up."""
+        timeout, may_cache = self.settings.join_timeout, self.witness_wait and not self.witness_is_current
+        return 2 * timeout if may_cache and timeout == Settings.lan().join_timeout else timeout

@@ -40,7 +40,7 @@ def start_join(parts: Parts, seeds: Sequence[Endpoint], now: float) -> None:
     """Begin to join through the seeds."""
     context = parts.context
     context.set_seeds(seeds)
-    deadline = now + context.settings.join_timeout
+    deadline = now + context.options.first_join_timeout
     attempt = parts.new_attempt(seeds, now, expected=context.options.bootstrap_expect, deadline=deadline)
     parts.state = Joining(attempt, JoinTimer(context.settings, now, rejoining=False))
     follow_attempt(parts, attempt, attempt.wake(now), now)

@@ -92,7 +92,7 @@ class Driver:
         timeout, wait = lookup_timeout(options.settings), options.witness_wait
         self._discovery: Discovery | None = None
         if isinstance(seeds, Witnessing) and wait is not None:
-            self._discovery = WitnessedDiscovery(seeds, wait, timeout, self._counts, as_written=as_written)
+            self._discovery = WitnessedDiscovery(seeds, wait, timeout, self._counts)
         elif seeds is not None:
             self._discovery = Discovery(seeds, timeout, self._counts, as_written=as_written)
         self._discovering: asyncio.Task[None] | None = None

@@ -176,7 +176,7 @@ class Lifetime:
             if not self._binding:
                 await self.bind()
             run, settings = self._services.require_bound(), self._options.settings
-            limit = lookup_timeout(settings) + settings.join_timeout + JOIN_REPORT_TIMEOUT
+            limit = lookup_timeout(settings) + self._options.first_join_timeout + JOIN_REPORT_TIMEOUT
             return await _await_view(run, None if limit == inf or run.resumes else limit)
         except TimeoutError as error:
             unfinished = self._explain_timeout()

@@ -69,6 +69,7 @@ class Options(NodeOptions):
         elif isinstance(self.seeds, Witnessing):
             self._require_replaceable()
             object.__setattr__(self, "witness_wait", self.seeds.choose_wait(self.settings))
+            object.__setattr__(self, "witness_is_current", self.seeds.is_current)
 
     def _require_replaceable(self) -> None:
         """Reject options that keep a member from continuing in a new cluster."""

@@ -44,6 +44,16 @@ class TimedProvider:
 
 
 @dataclass(frozen=True)
+class CurrentProvider:
+    """A provider whose answers come from no cache."""
+
+    provide: SeedProvider
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        return await self.provide()
+
+
+@dataclass(frozen=True)
 class Directory:
     """A provider in which each member registers itself; see :func:`rapid.discovery.directory`."""
 
@@ -169,7 +179,7 @@ class Discovery:
         resolving = self._resolving.get(seed)
         if resolving is None:
             # a thread that hangs cannot be ended: one for each name is enough
-            resolving = asyncio.get_running_loop().create_task(_look_up(seed))
+            resolving = asyncio.get_running_loop().create_task(resolve(seed))
             resolving.add_done_callback(lambda done: self._finish_lookup(seed, done))
             self._resolving[seed] = resolving
         try:
@@ -202,7 +212,8 @@ class Discovery:
             log.warning("seeds cannot be looked up", seed=what, reason=why)
 
 
-async def _look_up(seed: Endpoint) -> list[Endpoint]:
+async def resolve(seed: Endpoint) -> list[Endpoint]:
+    """Return the addresses of a name. Raises OSError, or UnicodeError when the name is not valid."""
     answers = await resolver.getaddrinfo(seed.host, seed.port)
     hosts = {str(address[0]) for *_, address in answers}
     return [Endpoint(host, seed.port) for host in sorted(hosts, key=_by_address)]

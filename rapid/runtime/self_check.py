@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from math import inf
+from math import ceil, inf
 from typing import TYPE_CHECKING
 
+from rapid.log import log
 from rapid.protocol.outputs import (
     Event,
     Evicted,
@@ -16,6 +17,7 @@ from rapid.protocol.outputs import (
     Outranked,
     QuorumLost,
 )
+from rapid.protocol.recovery.listing import wait_for_lag
 from rapid.runtime import causes
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.survey import find_grantor, lock_blocks
@@ -72,6 +74,7 @@ class SelfCheck:
         self._could_work_since = inf
         """Since when the member has been healthy, and has wanted a lease."""
         self._renewed_at = -inf
+        self._lag = 0
         self._logged_obstacle: str | None = None
         self._node_id: NodeId | None = None
         """The member's id in its last view. The node has another one by the time it reports an eviction."""
@@ -139,7 +142,23 @@ class SelfCheck:
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
         self._note_pause()
         self.check_peers()
+        self._check_lag()
         self._check_work()
+
+    def _check_lag(self) -> None:
+        if (lag := ceil(self.node.witness_lag)) <= self._lag:
+            return
+        self._lag = lag
+        remedy = (
+            f"give discovery.witness() a wait of five times the name cache's lifetime, at least "
+            f"{wait_for_lag(lag, self.node.settings):.0f} s, or use discovery.kubernetes()"
+        )
+        log.warning(
+            "the witness lags behind", local=str(self.driver.transport.me), seconds=lag, remedy=remedy
+        )
+        self.feed.problems["lag"] = (
+            f"the witness has lagged by {lag} s, so work can have two owners: {remedy}"
+        )
 
     def _note_pause(self) -> None:
         before, self._checked_at = self._checked_at, clock()

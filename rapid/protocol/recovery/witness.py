@@ -12,7 +12,8 @@ from rapid.overlay.member import ClusterId, Endpoint, Member, is_durable
 from rapid.protocol.events import VotersDropped
 from rapid.protocol.messages import ProbeAck
 from rapid.protocol.recovery.embargo import tolerated_delay
-from rapid.protocol.recovery.listing import VALIDITY, Listing
+from rapid.protocol.recovery.lag import Lag
+from rapid.protocol.recovery.listing import VALIDITY, Listing, wait_for_lag
 
 if TYPE_CHECKING:
     from rapid.protocol.context import Context
@@ -44,6 +45,13 @@ class Witness:
         self._answers: dict[Endpoint, ProbeAck] = {}
         self._silent_since: dict[Endpoint, float] = {}
         self._refused_at: dict[Endpoint, float] = {}
+        self._closed_since: dict[Endpoint, float] = {}
+        """When each address began to refuse connections."""
+        self._aliases: set[Endpoint] = set()
+        """The other listed addresses at which this process has answered itself."""
+        self._lag = Lag()
+        self.lag = 0.0
+        """The longest lag that was too long for the wait, in seconds."""
         self._quorum_seen_at = -inf
         self._ended: Configuration | None = None
 
@@ -69,6 +77,8 @@ class Witness:
             return f"the witness has not listed {self._context.me} for {VALIDITY * listing.wait:.0f} s"
         if self._is_cleared:
             return None
+        if not listing.is_informed and listing.was_interrupted:
+            return f"a look-up has failed or omitted this member in the last {listing.wait:g} s"
         if not listing.is_informed:
             return (
                 f"the witness has listed this member for less than {listing.wait:g} s; others may still work"
@@ -76,15 +86,35 @@ class Witness:
         silent = ", ".join(map(str, self._find_unaccounted(now)[:NAMED]))
         return f"the witness has listed replicas that do not answer: {silent}" if silent else None
 
+    def order_seeds(self, seeds: Sequence[Endpoint], now: float) -> list[Endpoint]:
+        """Return the seeds with one first that can found a cluster, and that recognises itself.
+
+        A platform also lists replicas that have not started, and further addresses of each replica.
+        """
+        context = self._context
+        known = [context.me if seed in self._aliases else seed for seed in seeds]
+        if context.options.witness_is_current and context.configuration is None:
+            # a release that cannot talk to the others must fail, and not look healthy in a cluster of its own
+            known.sort(key=lambda seed: seed not in self._silent_since)
+        return sorted(known, key=lambda seed: not self._is_fresh(self._closed_since.get(seed, inf), now))
+
     def on_list(self, addresses: Sequence[Endpoint], asked_at: float, now: float) -> None:
         """Handle an answer of the platform: conclude the last round, and begin the next."""
         context = self._context
-        was_listed = bool(self._listing.addresses)
-        if self._listing.record(addresses, asked_at, now):
+        listing = self._listing
+        was_listed, was_informed, before = bool(listing.addresses), listing.is_informed, set(listing.recent)
+        if listing.record(addresses, asked_at, now):
             context.stats["witness_lapses"] += was_listed
             self.revoke()
             self._answers.clear()
             self._silent_since.clear()
+        if not was_informed or not before <= listing.recent.keys():
+            self._refused_at.clear()  # a process may have started there, and a dropped member cleared it
+        if addresses:
+            lag = self._lag.measure(addresses, context.configuration, asked_at, now)
+            if wait_for_lag(lag, context.settings) > listing.wait:
+                context.stats["witness_lags"] += 1
+                self.lag = max(self.lag, lag)
         if context.gossip is not None or any(map(_has_quorum, self._answers.values())):
             self._quorum_seen_at = now
         self._ended = context.configuration if self._finds_end(now) else None
@@ -92,10 +122,16 @@ class Witness:
 
     def on_ack(self, ack: ProbeAck, now: float) -> None:
         """Handle an answer to a probe, after the cluster of its sender was ranked."""
+        self._closed_since.pop(ack.sender, None)
         if (address := self._questions.pop(ack.sequence, None)) is None:
             return
         self._answers[address] = ack
-        self._silent_since.pop(address, None)
+        self._refused_at.pop(address, None)
+        self._closed_since.pop(address, None)
+        if ack.cluster_name == self._context.outbox.cluster_name:
+            self._silent_since.pop(address, None)
+        if ack.node_id == self._context.node_id:
+            self._aliases.add(address)
         if ack.size and ack.cluster_id is not None and ack.cleared:
             self._vouched[ack.cluster_id] = self._asked_at
         self._seek_clearance(now)
@@ -104,6 +140,7 @@ class Witness:
         """Record that no process listens at an address, as while a replica starts or crashes."""
         if address in self._listing.recent:
             self._refused_at[address] = now
+            self._closed_since.setdefault(address, now)
             self._seek_clearance(now)
 
     def on_entered(self, before: Configuration | None, now: float) -> None:
@@ -125,7 +162,9 @@ class Witness:
         context, targets = self._context, self._choose_targets(now)
         self._asked_at, self._answers = now, {}
         self._silent_since = {one: self._silent_since.get(one, now) for one in targets}
-        self._refused_at = {one: at for one, at in self._refused_at.items() if one in self._listing.recent}
+        recent = self._listing.recent
+        self._closed_since = {one: at for one, at in self._closed_since.items() if one in recent}
+        self._aliases.intersection_update(recent)
         self._vouched = {one: at for one, at in self._vouched.items() if self._is_fresh(at, now)}
         self._questions = {1 + context.rng.getrandbits(NUMBER_BITS): one for one in targets}
         for number, address in self._questions.items():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rapid.protocol.recovery.listing import Listing, wait_unit
+from rapid.protocol.recovery.listing import Listing, wait_for_lag, wait_unit
 from rapid.settings import Settings
 from tests.protocol.harness import at
 
@@ -61,9 +61,10 @@ def test_a_failed_look_up_drops_nobody_and_ends_nothing():
     listing = Listing(ME, 10)
     answer(listing, [ME], 0, 4)
     answer(listing, [ME, OTHER], 5)
-    answer(listing, [ME], 10, 15)
+    answer(listing, [ME], 8, 12, 15)
+    assert listing.is_informed
     answer(listing, [], 17)
-    assert (OTHER in listing.recent, listing.is_informed, listing.is_listed(17)) == (True, True, True)
+    assert (OTHER in listing.recent, listing.is_informed, listing.is_listed(17)) == (True, False, True)
 
 
 @pytest.mark.parametrize("fails", [False, True])
@@ -92,3 +93,41 @@ def test_a_failed_look_up_does_not_shorten_the_wait():
     answer(listing, [ME], 0)
     answer(listing, [], 1)
     assert not listing.is_informed
+
+
+@pytest.mark.parametrize("between", [[], [OTHER], None], ids=["failed", "without this member", "slow"])
+def test_the_wait_begins_anew_when_the_series_of_answers_breaks(between):
+    listing = Listing(ME, 10)
+    answer(listing, [ME], 0, 4, 8, 12)
+    assert (listing.is_informed, listing.was_interrupted) == (True, False)
+    if between is not None:
+        answer(listing, between, 13)
+    again = 16.25 if between is None else 14
+    assert not any(answer(listing, [ME], again, again + 4, again + 8, again + WAIT - 0.01))
+    assert (listing.is_informed, listing.was_interrupted) == (False, True)
+    answer(listing, [ME], again + WAIT)
+    assert listing.is_informed
+
+
+@pytest.mark.parametrize(("last", "relies"), [(9.9, False), (10, True)])
+def test_a_brief_listing_counts_only_until_the_next_omission(last, relies):
+    listing = Listing(ME, 10)
+    answer(listing, [ME], 0, 4)
+    answer(listing, [OTHER], 5)
+    assert answer(listing, [ME], 6, last) == [False, False]
+    answer(listing, [], 10.5)
+    assert listing.is_listed(11)
+    answer(listing, [OTHER], 11)
+    assert listing.is_listed(11) == relies
+
+
+def test_a_new_member_stays_listed_while_two_caches_answer_in_turn():
+    listing = Listing(ME, 10)
+    for now in range(30):
+        answer(listing, [OTHER] if now % 2 else [ME, OTHER], now)
+        assert listing.is_listed(now)
+
+
+@pytest.mark.parametrize(("lag", "lease", "wait"), [(30, 2, 150), (1, 3, 10)])
+def test_the_wait_for_a_lag_also_covers_a_lease(lag, lease, wait):
+    assert wait_for_lag(lag, Settings.lan(lease=lease)) == pytest.approx(wait)

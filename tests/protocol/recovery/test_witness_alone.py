@@ -28,8 +28,8 @@ STRANGER = NodeId.draw(Random(99))
 class Replica:
     """The first of ``size`` members. ``size=0`` is a joiner."""
 
-    def __init__(self, size=3, *, durable=False, voters=99):
-        self.context = new_context(ME, LAN, Random(1), {}, witness_wait=WAIT)
+    def __init__(self, size=3, *, durable=False, voters=99, **options):
+        self.context = new_context(ME, LAN, Random(1), {}, witness_wait=WAIT, **options)
         self.witness, self.now, self.asked, self.events = self.context.witness, 0.0, {}, []
         self.members = {
             at(n): Member(at(n), NodeId.draw(Random(n), durable=durable), votes=n < voters)
@@ -181,6 +181,36 @@ def test_a_refusal_from_before_an_address_was_listed_does_not_count():
     me.lists(A, times=INFORMED)
     me.witness.on_refused(B, me.now)
     me.lists(A, B)
+    me.hears(A)
+    assert not me.is_cleared
+
+
+@pytest.mark.parametrize("was_seen", [False, True])
+def test_a_refusal_does_not_count_if_a_dropped_member_could_vouch_afterwards(was_seen):
+    me = Replica()
+    me.lists(A, B, times=INFORMED * was_seen)
+    me.lists(B, times=INFORMED - 2)
+    me.witness.on_refused(B, me.now)
+    me.lists(B, times=2)
+    assert not me.is_cleared
+    me.witness.on_refused(B, me.now)
+    assert me.is_cleared
+
+
+def test_a_refusal_does_not_count_after_an_answer():
+    me = Replica()
+    me.lists(A, B, times=INFORMED)
+    me.witness.on_refused(B, me.now)
+    me.hears(B)
+    me.lists(A, B)
+    me.hears(A)
+    assert not me.is_cleared
+
+
+def test_a_failed_look_up_allows_no_census_of_the_last_list():
+    me = Replica()
+    me.lists(A, times=INFORMED)
+    me.lists(me=False)
     me.hears(A)
     assert not me.is_cleared
 
@@ -415,3 +445,54 @@ def test_a_cleared_member_takes_no_second_census(monkeypatch):
     monkeypatch.setattr(me.context.absence, "record_gap", lambda: gaps.append(me.now))
     me.take_census(A, B).lists(times=2 * INFORMED)
     assert len(gaps) == 1
+
+
+# the founder
+
+
+def test_an_address_that_keeps_refusing_is_the_last_seed_until_it_answers():
+    me = Replica(0)
+    me.lists(A, B)
+    for _ in range(int(FRESH) + 1):
+        me.witness.on_refused(A, me.now)
+        assert me.witness.order_seeds([A, B, ME], me.now) == [A, B, ME]
+        me.lists(A, B)
+    assert me.witness.order_seeds([A, B, ME], me.now) == [B, ME, A]
+    me.hears(A)
+    assert me.witness.order_seeds([A, B, ME], me.now) == [A, B, ME]
+
+
+@pytest.mark.parametrize(("size", "is_current", "first"), [(0, True, A), (0, False, ME), (3, True, ME)])
+def test_a_joiner_with_a_current_list_is_first_only_when_the_others_answer(size, is_current, first):
+    me = Replica(size, witness_is_current=is_current)
+    for name, expected in (("other", first), ("", ME)):
+        me.lists(A)
+        assert me.witness.order_seeds([ME, A], me.now)[0] == first
+        me.hears(A, cluster_name=name)
+        assert me.witness.order_seeds([ME, A], me.now)[0] == expected
+
+
+def test_a_member_recognises_its_second_address_while_that_is_listed():
+    me = Replica(0)
+    me.lists(A, B)
+    me.hears(A, node_id=me.context.node_id)
+    assert me.witness.order_seeds([A, B], me.now) == [ME, B]
+    me.lists(B, times=INFORMED)
+    assert me.witness.order_seeds([A, B], me.now) == [A, B]
+
+
+# lag
+
+
+@pytest.mark.parametrize(
+    ("cluster_id", "answers", "omissions", "lag"),
+    [(HERE, True, 3, 0), (HERE, True, 4, 3), (HERE, False, 5, 0), (ELSEWHERE, True, 5, 0)],
+)
+def test_answers_lag_when_they_list_a_new_member_late(cluster_id, answers, omissions, lag):
+    me = Replica(2)
+    me.lists()
+    me.enter(cluster_id, Replica().members.values())
+    me.lists(times=omissions, me=answers)
+    assert me.witness.lag == 0
+    me.lists(A, B, times=2)
+    assert (me.witness.lag, me.context.stats["witness_lags"]) == (lag, bool(lag))
