@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from rapid.testing.network import Network
+from rapid.testing.run_log import discard_output
 from rapid.testing.seeds import chosen_seed
 
 
@@ -54,6 +55,8 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, o
     """Tell a test in virtual time its seed, and say how to repeat it when it fails."""
     seed: Any = pyfuncitem.callspec.params.get("_rapid_seed") if hasattr(pyfuncitem, "callspec") else None
     token = chosen_seed.set(seed)
+    capture = pyfuncitem.config.pluginmanager.get_plugin("capturemanager")
+    discarding = discard_output.set(getattr(capture, "read_global_capture", lambda: None))
     try:
         return (yield)
     except BaseException as error:
@@ -61,6 +64,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, o
             error.add_note(f"to repeat this run: pytest --rapid-seed {seed} '{pyfuncitem.nodeid}'")
         raise
     finally:
+        discard_output.reset(discarding)
         chosen_seed.reset(token)
 
 

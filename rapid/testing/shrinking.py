@@ -34,9 +34,12 @@ class Attempt:
 
 
 def shrink_failure(
-    first: Attempt, repeat: Callable[[list[list[Fault]]], Attempt], seed: int
+    first: Attempt, repeat: Callable[[list[list[Fault]], bool], Attempt], seed: int
 ) -> BaseException:
-    """Return the failure of ``first`` with as few faults as can be found, and a note that lists them."""
+    """Return the failure of ``first`` with as few faults as can be found, and a note that lists them.
+
+    ``repeat`` takes the faults, and whether the log of that run replaces the log of the first.
+    """
     assert first.error is not None, "it has failed"
     smallest, identity = first.error, _identify(first.error)
     struck = [(call, fault) for call, faults in enumerate(first.faults) for fault in faults]
@@ -46,7 +49,7 @@ def shrink_failure(
 
     def fails(faults: list[tuple[int, Fault]]) -> bool:
         nonlocal smallest
-        again = repeat(sort_by_call(faults))
+        again = repeat(sort_by_call(faults), False)
         # without one fault, another may strike a voter that the quorum now needs
         if again.error is None or (again.has_risked_quorum and not first.has_risked_quorum):
             return False
@@ -55,11 +58,12 @@ def shrink_failure(
         return is_same
 
     # with state left over from the first run, a test could fail with any faults or none
-    second = repeat(first.faults)
+    second = repeat(first.faults, False)
     if second.error is None or (second.digest, _identify(second.error)) != (first.digest, identity):
         smallest.add_note(UNREPEATABLE)
         return smallest
     fewest, is_complete = _shrink(struck, fails)
+    smallest = repeat(sort_by_call(fewest), True).error or smallest
     smallest.add_note(_format_report(seed, sort_by_call(fewest), len(struck), is_complete=is_complete))
     return smallest
 

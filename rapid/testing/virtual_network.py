@@ -23,6 +23,7 @@ from rapid.testing.faults import Fault
 from rapid.testing.nemesis import Kinds, Nemesis, read_kinds
 from rapid.testing.network import Located, Network, each_of
 from rapid.testing.recovery import await_health
+from rapid.testing.run_log import RunLog
 from rapid.testing.shrinking import Attempt, shrink_failure
 from rapid.testing.virtual_faults import require_positive
 from rapid.testing.web_server import Application, WebServer, require_factory
@@ -58,6 +59,9 @@ class VirtualNetwork(ConnectionFaults, Network):
         inline_threads: Whether a function for ``asyncio.to_thread()``, an executor or AnyIO's threads, such
             as a ``def`` endpoint, is called on the event loop. It takes no time, and no fault interrupts it.
         shrink: Whether a run that fails under :meth:`inject_faults` is repeated with fewer faults.
+        patch_time: Whether ``time.time()``, ``time.monotonic()`` and their ``_ns`` forms return the virtual
+            time of the calling host, for libraries that measure a timeout with them. ``time.sleep()`` then
+            fails the run.
     """
 
     def __init__(
@@ -71,6 +75,7 @@ class VirtualNetwork(ConnectionFaults, Network):
         strict: bool = False,
         inline_threads: bool = False,
         shrink: bool = True,
+        patch_time: bool = False,
     ) -> None:
         require_whole("seed", seed, 0)
         require_positive("time_limit", time_limit := require_seconds("time_limit", time_limit))
@@ -78,7 +83,12 @@ class VirtualNetwork(ConnectionFaults, Network):
             raise SettingsError("wall_clock", f"expected a datetime with a time zone, not {wall_clock!r}")
         if eager and sys.version_info < (3, 12):
             raise SettingsError("eager", "eager tasks need Python 3.12 or later")
-        flags = {"strict": strict, "inline_threads": inline_threads, "shrink": shrink}
+        flags = {
+            "strict": strict,
+            "inline_threads": inline_threads,
+            "shrink": shrink,
+            "patch_time": patch_time,
+        }
         for name, flag in flags.items():
             require_bool(name, flag)
         self._create_twin = partial(
@@ -92,6 +102,7 @@ class VirtualNetwork(ConnectionFaults, Network):
         )
         super().__init__(settings, seed, wall_clock)
         self._scheduler.runs_inline = inline_threads
+        self._scheduler.patches_time = patch_time
         self.seed: int = seed
         """The seed of this run."""
         self.random: Random = Random(f"test {seed}")
@@ -99,6 +110,7 @@ class VirtualNetwork(ConnectionFaults, Network):
         self._eager, self._time_limit = eager, time_limit
         self._is_strict, self._shrinks = strict, shrink
         self._nemeses: list[Nemesis] = []
+        self._is_shown = True
         self._replay: list[list[Fault]] | None = None
         """While a failure is shrunk, the faults for each call of :meth:`inject_faults`."""
 
@@ -110,13 +122,14 @@ class VirtualNetwork(ConnectionFaults, Network):
         networks with fewer faults, and the exception is that of the run with the fewest.
 
         Raises:
-            LeftSimulation: Some code used a thread, a socket, a process or a signal.
+            LeftSimulation: Some code used a thread, a socket, a process, a signal or gRPC.
             WaitTimeout: ``main`` has not returned within ``time_limit``, or waits for what cannot happen.
         """
         __tracebackhide__ = True
         require_callable("main", main, "an async function that takes the network")
         if self._has_run:
             raise StateError("a virtual network runs once; create a new one")
+        run_log = RunLog()
         try:
             return self._run_once(main)
         except (KeyboardInterrupt, SystemExit):
@@ -125,7 +138,7 @@ class VirtualNetwork(ConnectionFaults, Network):
             if not (self._shrinks and any(nemesis.struck for nemesis in self._nemeses)):
                 raise
             first = self._summarize(error)
-        raise shrink_failure(first, partial(self._repeat, main), self.seed)
+        raise shrink_failure(first, partial(self._repeat, main, run_log), self.seed)
 
     async def serve(
         self,
@@ -248,13 +261,18 @@ class VirtualNetwork(ConnectionFaults, Network):
             self._wires.close()
 
     def _repeat(
-        self, main: Callable[[VirtualNetwork], Awaitable[object]], faults: list[list[Fault]]
+        self,
+        main: Callable[[VirtualNetwork], Awaitable[object]],
+        run_log: RunLog,
+        faults: list[list[Fault]],
+        is_shown: bool,
     ) -> Attempt:
         """Run ``main`` on a new network of this seed, with these faults for its calls of inject_faults()."""
         twin = self._create_twin()
-        twin._replay = faults
+        twin._replay, twin._is_shown = faults, is_shown
         try:
-            twin._run_once(main)
+            with run_log.replacing() if is_shown else run_log.searching():
+                twin._run_once(main)
         except (KeyboardInterrupt, SystemExit):
             raise
         except BaseException as error:
@@ -266,11 +284,11 @@ class VirtualNetwork(ConnectionFaults, Network):
         return Attempt(error, self.digest, [nemesis.struck for nemesis in self._nemeses], has_risked_quorum)
 
     def _record(self, level: int, event: str, fields: dict[str, Any]) -> bool:
-        """Also end a strict run at a logged exception, and keep repeated runs out of the log."""
+        """Also end a strict run at a logged exception, and keep the runs of a search out of the log."""
         if not (is_logged := super()._record(level, event, fields)) or not environment().is_virtual:
             return is_logged
         error = fields.get("exc_info") if self._is_strict and level >= logging.ERROR else None
         if error is not None and self._scheduler.failure is None:
             error.add_note(f"the library logged {event!r}, which fails a strict run")
             self._scheduler.fail(error)
-        return self._replay is None
+        return self._is_shown

@@ -26,6 +26,8 @@ _REMEDIES = {
     "a socket": "replace the client with a fake in memory",
     "a process": "replace it with a coroutine",
     "a signal": "leave the handler out",
+    "a real wait": "await asyncio.sleep()",
+    "the core of gRPC": "replace the stub with a fake in memory, such as one from network.remote()",
 }
 _INLINE = "pass inline_threads=True to call the function on the event loop"
 _THREADS = {
@@ -54,7 +56,7 @@ _AUDITED = {
 
 
 class LeftSimulation(StateError):
-    """Code in virtual time used a thread, a socket, a process or a signal. The run fails in any case."""
+    """Code in virtual time used a thread, socket, process, signal or gRPC. The run fails in any case."""
 
 
 def refuse(scheduler: Scheduler, what: str, how: str) -> NoReturn:

@@ -9,13 +9,15 @@ import random
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from contextvars import copy_context
 from typing import Any, TypeVar
 
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.log import log
+from rapid.testing.engine.clocks import patching_time
 from rapid.testing.engine.escapes import refusing_escapes
+from rapid.testing.engine.grpc_escapes import refusing_grpc
 from rapid.testing.engine.inline import running_inline
 from rapid.testing.engine.loop import Loop, Task
 from rapid.testing.engine.process import Process
@@ -50,7 +52,8 @@ def run_to_end(
     scheduler.running, loop = test, Loop(scheduler)
     if sys.version_info >= (3, 12) and eager:
         loop.set_task_factory(asyncio.eager_task_factory)
-    with _borrowed_interpreter(loop, seed, record), test.entered():
+    clocks = patching_time() if scheduler.patches_time else nullcontext()
+    with _borrowed_interpreter(loop, seed, record), refusing_grpc(), clocks, test.entered():
         try:
             task = Task(_await(main), loop=loop, context=(context := copy_context()))
             test.tasks[task] = context
@@ -64,10 +67,13 @@ def run_to_end(
                     errors[0].add_note(f"the run also had the error {other!r}")
                 raise errors[0]
             if not task.done():
-                raise WaitTimeout(
+                timeout = WaitTimeout(
                     f"the test cannot end within time_limit={time_limit:g} virtual seconds; "
                     f"it waits in {_waiting_place(task)}"
                 )
+                if not scheduler.patches_time:
+                    timeout.add_note("if it waits for time.monotonic() or time.time(), pass patch_time=True")
+                raise timeout
             result: Result = task.result()
             return result
         finally:

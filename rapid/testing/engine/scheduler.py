@@ -80,6 +80,8 @@ class Scheduler:
         """What has ended the run before its time."""
         self.runs_inline = False
         """Whether a function for a worker thread is called at once."""
+        self.patches_time = False
+        """Whether the clocks of the module ``time`` are virtual."""
         self._watched: list[weakref.ref[asyncio.Future[Any]]] = []
         self._side_serials = itertools.count(-1 << 60)
         self._timers: list[tuple[float, int, Handle | Callable[[], object]]] = []
