@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+import inspect
+from abc import abstractmethod
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from types import MappingProxyType, TracebackType
 from typing import Any, Self
 
+from rapid.arguments import require_callable
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
@@ -18,6 +20,11 @@ from rapid.integrations.services import service_address
 from rapid.overlay.member import Member
 from rapid.views.hashing import HashRing, RingKey
 from rapid.views.view import Change, View
+
+_State = grpc.ChannelConnectivity
+_BEST_FIRST = (_State.READY, _State.CONNECTING, _State.IDLE)
+_STATE_INTERVAL = 0.02
+"""Seconds between two looks at the state. It depends on the view, and on channels that come and go."""
 
 
 def target(member: Member, key: str) -> str | None:
@@ -30,27 +37,53 @@ def target(member: Member, key: str) -> str | None:
     return None if found is None else str(found)
 
 
-def targets(view: View, key: str, *, role: str | None = None) -> Mapping[Member, str]:
+def targets(
+    view: View, key: str, *, role: str | None = None, where: Callable[[Member], bool] | None = None
+) -> Mapping[Member, str]:
     """Return the members that provide a service, in the order of the view, with their :func:`target`.
 
-    With ``role``, only members with that ``role`` in their metadata are returned.
+    With ``role``, only members with that ``role`` in their metadata are returned, and with ``where`` only
+    those for which it holds.
     """
     return MappingProxyType(
         {
-            member: where
+            member: address
             for member in view.members
             if (role is None or member.metadata.get("role") == role)
-            and (where := target(member, key)) is not None
+            and (address := target(member, key)) is not None
+            and (where is None or where(member))
         }
     )
 
 
-class _ChannelMethods(ABC):
-    """The methods of a channel that a stub uses. Each call picks a channel."""
+class _ChannelMethods(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  # gRPC's types are optional
+    """The methods of a channel. Each call picks the channel of one member."""
 
     @abstractmethod
     def pick(self) -> grpc.aio.Channel:
         """Return the channel for the next call."""
+
+    @abstractmethod
+    def _find_candidates(self) -> list[grpc.aio.Channel]:
+        """Return the channels that the next call could take."""
+
+    def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
+        """Return the best state among the members that a call could go to; ``SHUTDOWN`` outside the block."""
+        try:
+            states = {channel.get_state(try_to_connect) for channel in self._find_candidates()}
+        except StateError:
+            return _State.SHUTDOWN
+        return next((state for state in _BEST_FIRST if state in states), _State.TRANSIENT_FAILURE)
+
+    async def wait_for_state_change(self, last_observed_state: grpc.ChannelConnectivity) -> None:
+        """Wait until :meth:`get_state` returns another state."""
+        while self.get_state() is last_observed_state:  # noqa: ASYNC110 - no single event tells of it
+            await asyncio.sleep(_STATE_INTERVAL)
+
+    async def channel_ready(self) -> None:
+        """Wait until a member that a call could go to is connected. Raises StateError outside the block."""
+        while _State.READY not in [one.get_state(True) for one in self._find_candidates()]:  # noqa: ASYNC110
+            await asyncio.sleep(_STATE_INTERVAL)
 
     def unary_unary(self, *args: Any, **kwargs: Any) -> Call:
         """See :class:`grpc.aio.Channel`."""
@@ -105,13 +138,16 @@ class FollowingChannel(_ChannelMethods):
         cluster: The member whose view is followed.
         key: The metadata key under which members publish the address of their service (see :func:`target`).
         role: Calls go only to members with this ``role`` in their metadata.
+        where: Calls go only to members for which this holds. It must be a function of the member alone.
+            Calls that have begun go on when it ceases to hold, so a member can drain.
+        interceptors: Client interceptors of ``grpc.aio``, for the calls to all members.
         credentials: The credentials for the channels to the members. Without them the channels are insecure.
         options: The options for the channels to the members. Variables such as ``http_proxy`` are ignored
             unless ``("grpc.enable_http_proxy", 1)`` is among them.
         grace: The seconds that a call may still take after its member was removed from the view.
 
     Raises:
-        SettingsError: ``grace`` is below 0.
+        SettingsError: An argument is not valid.
         PlacementError: Raised by calls when no member provides the service.
         StateError: Raised by calls outside of the block.
     """
@@ -122,6 +158,8 @@ class FollowingChannel(_ChannelMethods):
         key: str,
         *,
         role: str | None = None,
+        where: Callable[[Member], bool] | None = None,
+        interceptors: Iterable[grpc.aio.ClientInterceptor] | None = None,
         credentials: grpc.ChannelCredentials | None = None,
         options: Sequence[tuple[str, Any]] = (),
         grace: Duration = 5.0,
@@ -129,6 +167,12 @@ class FollowingChannel(_ChannelMethods):
         grace = require_seconds("grace", grace)
         if not grace >= 0:
             raise SettingsError("grace", f"{grace} s; take 0 or more")
+        if where is not None:
+            require_callable("where", where, "a function of a member")
+            if inspect.iscoroutinefunction(where):
+                raise SettingsError("where", f"{where!r} is async; give a plain function of a member")
+        self._where = where
+        self._interceptors = _require_interceptors(interceptors or ())
         self._cluster = cluster
         self._key = key
         self._role = role
@@ -158,15 +202,19 @@ class FollowingChannel(_ChannelMethods):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Close all channels and cancel their calls."""
-        assert self._unsubscribe is not None, "it was entered"
-        self._unsubscribe()
+        await self.close()
+
+    async def close(self, grace: float | None = None) -> None:
+        """Close all channels before the block ends. Their calls are cancelled after ``grace`` seconds."""
+        if self._unsubscribe is not None and self._providers is not None:
+            self._unsubscribe()
         self._providers = None
         channels = [*self._channels.values(), *self._closing]
         self._channels.clear()
         for waiting in self._closing.values():
             waiting.cancel()
         self._closing.clear()
-        await asyncio.gather(*(channel.close() for channel in channels))
+        await asyncio.gather(*(channel.close(grace) for channel in channels))
 
     @property
     def targets(self) -> Mapping[Member, str]:
@@ -191,6 +239,7 @@ class FollowingChannel(_ChannelMethods):
         addresses = self._current().addresses
         if not addresses:
             whom = "no member" if self._role is None else f"no member of the role {self._role!r}"
+            whom += "" if self._where is None else " for which where= holds"
             raise PlacementError(f"{whom} has an address under {self._key!r} in its metadata")
         self._turn += 1
         first = self._turn % len(addresses)
@@ -200,6 +249,9 @@ class FollowingChannel(_ChannelMethods):
             if not _is_failing(channel):
                 return channel
         return self._channel(order[0])
+
+    def _find_candidates(self) -> list[grpc.aio.Channel]:
+        return [self._channel(address) for address in self._current().addresses]
 
     def _on_change(self, _: Change) -> None:
         self._current()
@@ -214,8 +266,9 @@ class FollowingChannel(_ChannelMethods):
         return self._providers
 
     def _follow(self, view: View) -> _Providers:
-        served = _Providers(view, targets(view, self._key, role=self._role))
-        for gone in self._channels.keys() - set(served.addresses):
+        served = _Providers(view, targets(view, self._key, role=self._role, where=self._where))
+        # a member that only fails `where` keeps its channel, and finishes its calls
+        for gone in self._channels.keys() - set(targets(view, self._key, role=self._role).values()):
             channel = self._channels.pop(gone)
             self._closing[channel] = asyncio.create_task(self._close(channel))
         return served
@@ -228,10 +281,12 @@ class FollowingChannel(_ChannelMethods):
 
     def _channel(self, address: str) -> grpc.aio.Channel:
         if address not in self._channels:
+            # a new list each time, because tracing libraries add their interceptors to it
+            more = {"interceptors": list(self._interceptors)} if self._interceptors else {}
             self._channels[address] = (
-                grpc.aio.insecure_channel(address, self._options)
+                grpc.aio.insecure_channel(address, self._options, **more)
                 if self._credentials is None
-                else grpc.aio.secure_channel(address, self._credentials, self._options)
+                else grpc.aio.secure_channel(address, self._credentials, self._options, **more)
             )
         return self._channels[address]
 
@@ -246,6 +301,18 @@ class KeyedChannel(_ChannelMethods):
     def pick(self) -> grpc.aio.Channel:
         """Return the channel to the member that owns the key in the newest view."""
         return self._channel.owner(self._key)
+
+    async def close(self, grace: float | None = None) -> None:
+        """Do nothing: the connections belong to the :class:`FollowingChannel`."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.close()
+
+    def _find_candidates(self) -> list[grpc.aio.Channel]:
+        return [self.pick()] if self._channel.targets else []
 
 
 @dataclass
@@ -262,6 +329,14 @@ class _Providers:
     @cached_property
     def ring(self) -> HashRing:
         return HashRing(self.targets)
+
+
+def _require_interceptors(given: object) -> list[grpc.aio.ClientInterceptor]:
+    if isinstance(given, Iterable):
+        listed = list(given)
+        if all(isinstance(one, grpc.aio.ClientInterceptor) for one in listed):
+            return listed
+    raise SettingsError("interceptors", f"expected a list of client interceptors of grpc.aio, not {given!r}")
 
 
 def _is_failing(channel: grpc.aio.Channel) -> bool:

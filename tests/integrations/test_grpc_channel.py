@@ -310,3 +310,67 @@ async def test_a_proxy_is_used_only_on_request(monkeypatch: pytest.MonkeyPatch) 
             async with FollowingChannel(caller, "grpc", options=[("grpc.enable_http_proxy", 1)]) as channel:
                 with pytest.raises(grpc.aio.AioRpcError):
                     await stub(channel)("hello")
+
+
+async def test_a_draining_member_gets_no_new_calls_and_keeps_those_that_have_begun() -> None:
+    def takes_work(member):
+        return "draining" not in member.metadata
+
+    async with (
+        services(2) as (caller, servers),
+        FollowingChannel(caller, "grpc", where=takes_work, grace=0) as channel,
+    ):
+        begun = stub(channel, "both", "stream_stream")()
+        await begun.write("")
+        address = await begun.read()
+        other, draining = sorted(servers, key=lambda server: server.address == address)
+        await draining.cluster.update(metadata={"grpc": address, "draining": "yes"})
+        await until(lambda: len(channel.targets) == 1)
+        ways = [channel, channel, *(channel.keyed(str(key)) for key in range(10))]
+        assert {await stub(way)("hello") for way in ways} == {other.address}
+        await begun.write("!")
+        assert await begun.read() == f"{address}!"
+        await draining.cluster.leave()
+        await until(begun.done)
+
+
+async def test_interceptors_see_the_calls_to_all_members() -> None:
+    seen = []
+
+    class Recording(grpc.aio.UnaryUnaryClientInterceptor):
+        async def intercept_unary_unary(self, continuation, details, request):
+            seen.append(request)
+            return await continuation(details, request)
+
+    async with (
+        services(2) as (caller, _),
+        FollowingChannel(caller, "grpc", interceptors=iter([Recording()])) as channel,
+    ):
+        assert await stub(channel)("a") != await stub(channel)("b")
+        await stub(channel.keyed("key"))("c")
+    assert seen == ["a", "b", "c"]
+    for field, value in (
+        ("interceptors", Recording()),
+        ("interceptors", [Recording]),
+        ("where", "a"),
+        ("where", until),
+    ):
+        with pytest.raises(rapid.SettingsError) as refused:
+            FollowingChannel(caller, "grpc", **{field: value})
+        assert refused.value.field == field
+
+
+async def test_it_is_a_whole_channel_of_grpc() -> None:
+    states = grpc.ChannelConnectivity
+    async with services(0) as (caller, _), AsyncExitStack() as stack, asyncio.timeout(60):
+        channel = await stack.enter_async_context(FollowingChannel(caller, "grpc"))
+        both = channel, channel.keyed("key")
+        assert all(isinstance(one, grpc.aio.Channel) for one in both)
+        assert {one.get_state() for one in both} == {states.TRANSIENT_FAILURE}
+        await asyncio.gather(*(one.channel_ready() for one in both), served(stack, [caller.endpoint]))
+        await both[1].close()
+        assert {one.get_state() for one in both} == {states.READY}
+        await asyncio.gather(channel.wait_for_state_change(states.READY), channel.close())
+        assert {one.get_state() for one in both} == {states.SHUTDOWN}
+        with pytest.raises(rapid.StateError):
+            await channel.channel_ready()
