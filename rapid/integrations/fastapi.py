@@ -7,6 +7,7 @@ import inspect
 import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from functools import update_wrapper
 from typing import Annotated, Any, Self, TypeVar, cast
 
 from rapid import deprecated
@@ -63,17 +64,40 @@ _Injected = Annotated[bool, Depends(_confirm)]
 """True when FastAPI calls a dependency, and not the application."""
 
 
+class _Awaited:
+    """A plain function that FastAPI awaits, where it would otherwise use a worker thread.
+
+    Only ``__call__`` is marked as async. FastAPI looks there, while ``unittest.mock`` looks at the object,
+    and so replaces it with a plain mock.
+    """
+
+    __name__: str
+
+    def __init__(self, function: Callable[..., object]) -> None:
+        update_wrapper(self, function)
+        self._function = function
+        # older releases of FastAPI evaluate the annotations of functions only
+        self.__signature__ = inspect.signature(function, eval_str=True)
+
+    def __call__(self, *args: Any, **kwargs: Any) -> object:
+        return self._function(*args, **kwargs)
+
+    def __reduce__(self) -> str:
+        return self.__name__  # copied and pickled by name, as a function is
+
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(__call__)
+    else:
+        vars(__call__)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+
+
 def _on_event_loop(dependency: Dependency) -> Dependency:
-    """Make FastAPI await a plain function, which it would otherwise send to a worker thread.
+    """Make FastAPI call a plain function on the event loop: ``/livez`` must not wait for a free thread.
 
     Applications also call these functions directly, and use them as keys of ``dependency_overrides``, so an
-    async twin would not do. A request for ``/livez`` must not wait for a free thread.
+    async twin would not do.
     """
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(dependency)
-    else:
-        vars(dependency)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
-    return dependency
+    return cast("Dependency", _Awaited(dependency))
 
 
 def _deliver(value: Value, injected: bool) -> Value:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import pickle
 import signal
 from collections.abc import Iterator
 from typing import Annotated
+from unittest import mock
 
 import pytest
 from fastapi import Depends, FastAPI
@@ -176,3 +178,13 @@ async def test_a_signal_to_the_server_ends_the_join(number: signal.Signals) -> N
         signal.signal(number, before)
     assert set(noted) == {number}
     assert cluster.status.state is rapid.MemberState.CLOSED
+
+
+@pytest.mark.parametrize("options", [{}, {"autospec": True}, {"spec": True}])
+@pytest.mark.parametrize("dependency", [get_cluster, get_ring])
+def test_a_patched_dependency_returns_its_fake(dependency, options) -> None:
+    with mock.patch(
+        f"rapid.integrations.fastapi.{dependency.__name__}", return_value="fake", **options
+    ) as patched:
+        assert patched(mock.Mock()) == "fake"
+    assert pickle.loads(pickle.dumps(dependency)) is dependency
