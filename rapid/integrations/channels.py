@@ -63,6 +63,8 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
         group_expiry: Seconds after which a channel that nobody reads leaves its groups.
         capacity: The most unread messages of a channel.
         channel_capacity: Other capacities, by glob patterns of channel names.
+        confirm: Whether sending waits for the other workers, which takes a round trip. With False it only
+            queues the message, so a crash or ``os._exit`` can lose that; the workers are then told of a gap.
         options: Arguments of :class:`rapid.Cluster`, such as ``cluster_name``, or ``seeds`` and ``listen``
             for several hosts.
 
@@ -83,6 +85,7 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
         group_expiry: Duration = 86400,
         capacity: int = 10_000,
         channel_capacity: dict[Any, int] | None = None,
+        confirm: bool = True,
         **options: Any,
     ) -> None:
         require_whole("capacity", capacity, 1)
@@ -101,7 +104,9 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
         self.channel_capacity = self.compile_capacities(channel_capacity or {})
         self.group_expiry = group_expiry
         given = import_string(cluster) if isinstance(cluster, str) else cluster
-        self._topic = Topic(f"channels:{prefix}", self._take, self._report_gap, directory, given, options)
+        self._topic = Topic(
+            f"channels:{prefix}", self._take, self._report_gap, directory, given, options, confirm=confirm
+        )
         self._homes: dict[int, tuple[str, Queues]] = {}
         """By process id, what its channels have in their names, and their queues. A fork shares neither."""
         self._warned = -inf

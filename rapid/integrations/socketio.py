@@ -68,6 +68,8 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
             may have missed events.
         logger: As for the other managers.
         json: As for the other managers.
+        confirm: Whether ``emit`` waits for the other workers, which takes a round trip. With False it only
+            queues the message, so a crash or ``os._exit`` can lose that; the workers are then told of a gap.
         options: Arguments of :class:`rapid.Cluster`, such as ``cluster_name``, or ``seeds`` and ``listen``
             for several hosts.
 
@@ -88,6 +90,7 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
         missed: Callable[[], object] | None = None,
         logger: Any = None,
         json: Any = None,
+        confirm: bool = True,
         **options: Any,
     ) -> None:
         super().__init__(channel=channel, write_only=write_only, logger=logger, json=json)
@@ -99,7 +102,9 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
         self._inbox: _Inbox | None = None
         """It exists from the first client on."""
         handle = None if write_only else self._take
-        self._topic = Topic(f"socketio:{channel}", handle, self._take, directory, cluster, options)
+        self._topic = Topic(
+            f"socketio:{channel}", handle, self._take, directory, cluster, options, confirm=confirm
+        )
 
     @property
     def host_id(self) -> str:

@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 
 import rapid
 from rapid import blocking, discovery
+from rapid.arguments import require_bool
 from rapid.blocking.member import unwrap
 from rapid.errors import SettingsError
 from rapid.integrations import AnyCluster
@@ -56,7 +57,11 @@ class Topic:
         directory: str | os.PathLike[str] | None,
         cluster: GivenCluster | None,
         options: dict[str, Any],
+        *,
+        confirm: bool = True,
     ) -> None:
+        require_bool("confirm", confirm)
+        self._confirms = confirm
         self._name = name
         self._handle = handle
         self._missed = missed
@@ -80,7 +85,7 @@ class Topic:
             await self._run(member.open())
 
     async def send(self, payload: bytes) -> None:
-        """Send a message, and return once it is safe to block or to exit. Report it if nobody has it."""
+        """Send a message, and report it if nobody has it. With ``confirm``, it is then safe to exit."""
         member, relay = self._here()
         outcome = await self._run((relay or member).send(payload))
         # a worker goes on trying, and its listeners notice its end
@@ -107,6 +112,7 @@ class Topic:
             self._missed,
             is_given=self._is_given,
             metadata=self._metadata,
+            confirms=self._confirms,
         )
         relay = Relay(self._name, self._find, self._metadata) if is_forked() else None
         # without a lock, which another thread might hold at a fork

@@ -45,6 +45,7 @@ class TopicMember:
         missed: As for the block.
         is_given: Whether the application holds the member that ``find`` returns.
         metadata: The metadata of a sender.
+        confirms: Whether :meth:`send` waits for the listeners.
     """
 
     def __init__(
@@ -56,6 +57,7 @@ class TopicMember:
         *,
         is_given: bool = False,
         metadata: dict[str, str] | None = None,
+        confirms: bool = True,
     ) -> None:
         self.peers: rapid.messages | None = None
         """The block, while it is entered."""
@@ -66,6 +68,7 @@ class TopicMember:
         self._missed = missed
         self._is_given = is_given
         self._metadata = metadata or {}
+        self._confirms = confirms
         self._wants_to_listen = self._is_leaving = False
         self._services: Services | None = None
         self._sender: rapid.Cluster | None = None
@@ -96,6 +99,9 @@ class TopicMember:
         await self.open()
         if self.peers is None:
             return Outcome(has_listeners=False, where=self._where)
+        if not self._confirms:
+            self.peers.publish(payload)
+            return Outcome(bool(self.peers.members), where=self._where)
         # a task, so that a cancelled caller cannot leave a loss unannounced
         task = asyncio.create_task(self._confirm(self.peers, self.peers._send(payload)))
         self._sending[task] = None
@@ -232,7 +238,9 @@ class TopicMember:
             except OSError as error:
                 raise BindError(f"cannot read the directory {like.directory}: {error}") from error
         options = like.sender_options(has_joined=lambda: sender.status.view is not None)
-        sender: rapid.Cluster = rapid.Cluster(**options, metadata={**self._metadata, SENDER_KEY: CONFIRMED})
+        # the listeners must call `missed` at the crash of a sender that does not wait for them
+        state = CONFIRMED if self._confirms else UNCONFIRMED
+        sender: rapid.Cluster = rapid.Cluster(**options, metadata={**self._metadata, SENDER_KEY: state})
         return sender
 
     async def _confirm(self, peers: rapid.messages, number: int) -> Outcome:

@@ -297,3 +297,50 @@ def test_wrong_arguments_are_refused_and_durations_are_taken(tmp_path):
     with pytest.raises(rapid.SettingsError, match="plain function"):
         RapidManager(cluster=member)
     assert RapidChannelLayer(tmp_path, expiry="5m").expiry == 300
+
+
+@pytest.mark.parametrize("write_only", [False, True])
+@pytest.mark.parametrize("end", ["close", "crash"])
+@virtual
+async def test_unconfirmed_events_take_no_time_and_none_is_lost_in_silence(
+    network, tmp_path, write_only, end
+):
+    network.link(latency=0.005)
+    async with Site(network, tmp_path) as site:
+        (_, events), _ = await site.add_worker(), await site.add_worker()
+        address, sent = network.address(), list(map(str, range(300)))
+        manager = RapidManager(tmp_path, listen=address, write_only=write_only, confirm=False)
+
+        async def emit_all():
+            for event in sent:
+                await manager.emit(event, None)
+
+        await network.spawn(address, manager.start())
+        await asyncio.sleep(1)
+        if end == "crash":
+            network.isolate(address)
+        began = network.now
+        await network.spawn(address, emit_all())
+        assert network.now - began < 0.005
+        await (network.crash(address) if end == "crash" else network.spawn(address, manager.close()))
+        await asyncio.sleep(30)
+        assert (set(events) == {"missed"}) if end == "crash" else (events == sent)
+
+
+async def test_a_script_that_does_not_confirm_sends_all_before_its_exit(tmp_path):
+    script = (
+        "import sys\n"
+        "from asgiref.sync import async_to_sync\n"
+        "from rapid.integrations.channels import RapidChannelLayer\n"
+        "layer = RapidChannelLayer(sys.argv[1], confirm=False)\n"
+        "for number in range(50):\n"
+        "    async_to_sync(layer.group_send)('all', {'type': 'note', 'number': number})"
+    )
+    worker = RapidChannelLayer(tmp_path)
+    try:
+        await worker.group_add("all", channel := await worker.new_channel())
+        await asyncio.to_thread(run_python, "-c", script, str(tmp_path))
+        async with asyncio.timeout(30):
+            assert [(await worker.receive(channel))["number"] for _ in range(50)] == list(range(50))
+    finally:
+        await worker.close()
