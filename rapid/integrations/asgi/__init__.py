@@ -63,7 +63,7 @@ from rapid.runtime.services.environment import environment
 from rapid.work.assignment import fingerprint
 from rapid.work.shards import shards
 
-__all__ = ["ShardMiddleware"]
+__all__ = ["ShardMiddleware", "accepts_events"]
 
 _BODY_LIMIT = 63 * 1024 * 1024
 """A call carries 64 MiB, headers included."""
@@ -92,6 +92,15 @@ class _Shards(shards[Any]):
     """Keeps saved state through a reload, in which a server stops its workers before it has new ones."""
 
     _successor_grace = inf
+
+
+def accepts_events(scope: Scope) -> bool:
+    """Return whether a request accepts ``text/event-stream``.
+
+    With ``ShardMiddleware(stream=accepts_events)``, each such request is a stream, whatever its response is
+    and however late that begins. Any client can then avoid the ``timeout`` by sending that header.
+    """
+    return scope["type"] == "http" and EVENT_STREAM in header(scope, b"accept")
 
 
 class ShardMiddleware:
@@ -127,7 +136,7 @@ class ShardMiddleware:
         name: The name of the block.
         run: Runs for each shard while this member owns it, as in :func:`rapid.shards`.
         stream: A function of the ASGI scope that tells whether an HTTP request is a stream from its start,
-            whatever its response is.
+            whatever its response is; for example :func:`accepts_events`.
         redirect: Whether a WebSocket or a stream is redirected with 307 where its owner has a server address
             of its own, as the ``url`` in its metadata. A browser's WebSocket is forwarded in any case.
         timeout: Seconds that a request may take, including the wait for a shard that is moving. A WebSocket
@@ -137,6 +146,8 @@ class ShardMiddleware:
         application: The name of the application. Where members share a directory, one with another name is
             refused at its start. By default one is refused that shares no route with a key, of the same
             package, with those that run. So give a name when a deployment renames all of them.
+        legacy_keys: Whether a path gives the key that it gave in release 0.3.0, where ``/u/42.json`` and
+            ``/u/42`` were two keys. It must be equal on all replicas.
         options: Further arguments of :func:`rapid.shards`, such as ``save``, ``restore`` and ``drain``.
 
     Raises:
@@ -156,10 +167,12 @@ class ShardMiddleware:
         timeout: Duration = 30.0,
         body_limit: int = 16 * 1024 * 1024,
         application: str | None = None,
+        legacy_keys: bool = False,
         **options: Unpack[_ShardOptions],
     ) -> None:
         self._app = app
-        self._key = path_key(key, self._find_routes) if isinstance(key, str) else key
+        require_bool("legacy_keys", legacy_keys)
+        self._key = path_key(key, self._find_routes, legacy=legacy_keys) if isinstance(key, str) else key
         require_callable("key", self._key, "a path such as '/tenants/{tenant}', or a function of the scope")
         self._is_stream = stream
         if stream is not None:
@@ -184,7 +197,7 @@ class ShardMiddleware:
         self._options: dict[str, Any] = {**options, "name": name}
         self._lifespan: Scope = {}
         self._block: Any = None
-        self._has_warned = False
+        self._has_warned = self._has_warned_of_events = False
         self._own_lifespan: OwnLifespan | None = None
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -214,9 +227,7 @@ class ShardMiddleware:
 
     def _accepts_events(self, scope: Scope) -> bool:
         """Return whether a request may be answered with events. It is an ordinary request until then."""
-        return (
-            self._is_stream is None and scope["type"] == "http" and EVENT_STREAM in header(scope, b"accept")
-        )
+        return self._is_stream is None and accepts_events(scope)
 
     async def _serve_lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Run the block between the end of the application's start-up and the beginning of its shutdown."""
@@ -322,6 +333,7 @@ class ShardMiddleware:
             # the reasons name addresses of members, which clients must not learn
             await respond(scope, send, 503, "The request was not executed; retry it.", NOT_EXECUTED)
         except OutcomeUnknown:
+            self._warn_of_events(scope)
             await respond(scope, send, 504, "The request may have been executed.", UNKNOWN)
         except HandlerError as error:  # the owner runs 0.2.0, or its error handler has failed
             report(error)
@@ -447,6 +459,15 @@ class ShardMiddleware:
         path = next((one for one in (tail, raw) if unquote(one) == wanted), quote(wanted))
         query: bytes = scope.get("query_string", b"")
         return (url + path).encode("latin-1") + (b"?" + query if query else b"")
+
+    def _warn_of_events(self, scope: Scope) -> None:
+        if self._accepts_events(scope) and not self._has_warned_of_events:
+            self._has_warned_of_events = True
+            log.warning(
+                "a request for events has ended without a response",
+                path=scope["path"][:200],
+                remedy="if it begins late or is not text/event-stream, mark it with stream=",
+            )
 
     def _warn(self, owner: rapid.Member, reason: str) -> None:
         self._services.count("connections_not_forwarded")

@@ -16,7 +16,7 @@ from starlette.background import BackgroundTask
 from starlette.routing import Mount, Route
 
 import rapid
-from rapid.integrations.asgi import ShardMiddleware
+from rapid.integrations.asgi import ShardMiddleware, accepts_events
 from rapid.integrations.asgi.tunnels import WINDOW
 from rapid.runtime.services import services_of
 from rapid.testing import virtual
@@ -79,7 +79,7 @@ def add_routes(replica):  # noqa: C901 - one function for each route
         events.append("ended")
 
     @app.get("/t/{key}/x/ticks")
-    async def ticks(count: int, fails: bool = False):
+    async def ticks(count: int, fails: bool = False, kind: str = "text/event-stream", delay: int = 0):
         async def send():
             for _ in range(count):
                 events.append("tick")
@@ -87,7 +87,8 @@ def add_routes(replica):  # noqa: C901 - one function for each route
                 await asyncio.sleep(1)
             assert not fails
 
-        return StreamingResponse(send(), media_type="text/event-stream")
+        await asyncio.sleep(delay)
+        return StreamingResponse(send(), media_type=kind or None)
 
     @app.websocket("/t/{key}/ws/refused")
     async def refused(websocket: WebSocket):
@@ -384,3 +385,17 @@ def test_a_key_follows_the_type_of_its_route(template, path, key):
 def test_an_unknown_converter_is_refused():
     with pytest.raises(rapid.SettingsError, match="unknown converter 'path'"):
         ShardMiddleware(FastAPI(), key="/u/{id:path}")
+
+
+@pytest.mark.parametrize("stream", [None, accepts_events])
+@virtual
+async def test_a_late_or_untyped_stream_needs_its_option_and_the_log_says_so(network, stream, caplog):
+    async with pair(network, timeout=4, stream=stream) as (a, b, path):
+        for replica in (a, b):
+            for query in ("kind=", "kind=application/x-ndjson", "delay=6"):
+                response = await replica.client.get(f"{path}/x/ticks?count=6&{query}", headers=EVENTS)
+                assert (response.status_code, response.text.count("data:")) == (
+                    (200, 6) if stream else (504, 0)
+                )
+            assert (await replica.client.get(f"{path}/x/wait?seconds=6")).status_code == 504
+    assert caplog.text.count("stream=") == (0 if stream else 2)
