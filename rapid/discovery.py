@@ -169,15 +169,23 @@ def directory(path: str | os.PathLike[str]) -> SeedProvider:
 
     Args:
         path: The directory, on a local disk. It is created if necessary, for this user alone. Whoever may
-            write there can add seeds. ``~`` is the home directory. A relative path is logged as a warning,
-            because a process that starts in another folder would found a second cluster.
+            write there can add seeds. ``~`` is the home directory, unless the service already uses a folder
+            of that name. A relative path is logged as a warning, because a process that starts in another
+            folder would found a second cluster.
 
     Raises:
         SettingsError: The path is empty, or names the home of an unknown user.
     """
     if not isinstance(path, str | os.PathLike) or not os.fspath(path):
         raise SettingsError("seeds", f"{path!r} is not a path; give the directory that the members share")
-    expanded = _expand_home(path)
+    written = Path(path)
+    # a folder named like the home of an unknown user has only one meaning
+    expanded = Path(os.path.expanduser(written)) if os.path.isdir(written) else _expand_home(path)
+    if expanded != written and expanded.is_absolute():
+        from rapid.runtime.home_directory import HomeDirectory
+
+        with suppress(FileNotFoundError):  # the working directory was deleted
+            return HomeDirectory(expanded, other=written.absolute())
     return Directory(expanded.absolute(), is_relative=not expanded.is_absolute())
 
 

@@ -13,6 +13,7 @@ from rapid.errors import MetadataError, SettingsError
 from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS
 from rapid.protocol.lease.offers import OFFERS
 from rapid.protocol.options import NodeOptions
+from rapid.runtime.seeds import Directory
 from rapid.runtime.witness import Witnessing
 from rapid.settings import Settings
 
@@ -66,6 +67,8 @@ class Options(NodeOptions):
         object.__setattr__(self, "durable", self.state is not None)
         if self.seeds is None:
             self._require_no_others()
+        elif isinstance(self.seeds, Directory):
+            object.__setattr__(self, "seeds", self.seeds.locate(self.cluster_name))
         elif isinstance(self.seeds, Witnessing):
             self._require_replaceable()
             object.__setattr__(self, "witness_wait", self.seeds.choose_wait(self.settings))

@@ -63,6 +63,10 @@ class Directory:
     only_sends: bool = False
     """Whether the member must never be a seed, even if the cluster gives it a vote."""
 
+    def locate(self, cluster_name: str | None) -> Directory:
+        """Return the directory that a member of this cluster takes, where its path has two meanings."""
+        return self
+
     def open(self, cluster_name: str | None) -> Registration:
         """Return the provider for one member of this cluster, or with None for a reader of all."""
         from rapid.runtime.directory import Registration
