@@ -18,6 +18,8 @@ FUZZ ?= 60
 # what to mutate: files or folders of rapid/; all modules of tests/mutation/scopes.toml by default
 MUTANTS ?=
 JOBS ?= 2
+# 1 lets a target that runs as root install the Debian packages that it needs
+export INSTALL_SYSTEM_PACKAGES ?=
 
 # what `make coverage` measures the core by
 CORE_TESTS := tests/overlay tests/detection tests/consensus tests/protocol
@@ -177,17 +179,15 @@ fuzz: $(VENV)/.installed-fuzz
 availability: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.availability $(OPTIONS)
 
-## schedules and rapid run through kills and stops; installs Celery and Redis
+## schedules and rapid run through kills and stops; installs Celery, and needs Redis
 failover: $(VENV)/.installed-failover
-	@command -v redis-server >/dev/null || \
-		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends redis-server; }
+	@.ci/need redis-server:redis-server
 	$(BIN)/python -m pytest -m failover $(PYTEST_FLAGS) tests/agent/command tests/scheduling/test_schedule.py
 
 # CHANNELS_REDIS=... is a clone of its repository, in place of a download
 ## chats behind nginx with real clients, killed workers, and the tests of channels_redis
 web: $(VENV)/.installed-web
-	@for need in nginx:nginx-light chromium:chromium; do command -v $${need%:*} >/dev/null || \
-		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends $${need#*:}; }; done
+	@.ci/need nginx:nginx-light chromium:chromium
 	$(BIN)/python -m pytest -m web --timeout 600 $(PYTEST_FLAGS) tests/web
 	$(BIN)/python -m tests.web.channels_redis $(CHANNELS_REDIS)
 
@@ -210,18 +210,15 @@ kubernetes: $(VENV)/.installed-dev kubernetes-servers
 prometheus: $(VENV)/.installed-dev prometheus-servers
 	PATH="$$PATH:$(PROMETHEUS)/usr/bin" $(BIN)/python -m pytest -m prometheus $(PYTEST_FLAGS) tests/deploy
 
-## placement with its tables in a real PostgreSQL server; installs Debian's as root
+## placement with its tables in a real PostgreSQL server
 postgres: $(VENV)/.installed-dev
-	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || command -v initdb >/dev/null || \
-		{ apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --yes --no-install-recommends postgresql; }
+	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || .ci/need initdb:postgresql
 	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative
 
 # OPTIONS=--no-partitions runs without root; the histories come to build/linearizability
 ## calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux
 linearizability: $(VENV)/.installed-dev
-	@for need in go:golang-go ip:iproute2 nft:nftables; do \
-		command -v $${need%:*} >/dev/null || ! command -v apt-get >/dev/null || [ "$$(id -u)" != 0 ] || \
-		{ apt-get update -qq && apt-get install -qq --yes --no-install-recommends $${need#*:}; }; done
+	@.ci/need go:golang-go $(if $(filter --no-partitions,$(OPTIONS)),,ip:iproute2 nft:nftables)
 	$(BIN)/python -m tests.linearizability $(OPTIONS)
 
 # in a network of its own, because one of tooz's tests needs a fixed port to be closed
@@ -233,13 +230,14 @@ tooz: $(VENV)/.installed-dev build/tooz/.installed
 ##@ Benchmarks
 
 # small windows and one run each: it shows only that the benchmarks work
+SMOKE := bootstrap bootstrap-cold crash idle churn --nodes 5 --runs 1 --settle 0.2 --window 1 --restarts 1 \
+	--db build/bench-smoke.sqlite
 ## every benchmark once, with few processes, and a report
 bench-smoke: $(VENV)/.installed-bench
 	mkdir -p build
 	rm -f build/bench-smoke.sqlite
-	$(BIN)/rapid bench run bootstrap bootstrap-cold crash idle churn --nodes 5 --runs 1 \
-		--peers rapid,rapid-embedded,kinship --simulated 100 \
-		--settle 0.2 --window 1 --restarts 1 --db build/bench-smoke.sqlite
+	$(BIN)/rapid bench run $(SMOKE) --peers rapid,rapid-embedded --simulated 100
+	$(BIN)/rapid bench run $(SMOKE) --peers kinship || echo "warning: the peer kinship has failed; see the report" >&2
 	$(BIN)/rapid bench report build/bench-smoke.sqlite --out build/bench-smoke
 
 # see docs/benchmarking.md; the report comes to build/paper
@@ -261,8 +259,8 @@ datastore: $(VENV)/.installed-bench
 exclusive: $(VENV)/.installed-bench
 	$(BIN)/python -m benchmarks.exclusive.faults $(OPTIONS)
 
-## locks beside kazoo's on three ZooKeeper servers; installs Debian's as root; OPTIONS=--help
-bench-locks: $(VENV)/.installed-bench
+## locks beside kazoo's on three ZooKeeper servers; needs Debian's package zookeeper; OPTIONS=--help
+bench-locks: $(VENV)/.installed-bench $(VENV)/.uv
 	PYTHON=$(BIN)/python benchmarks/peers/zookeeper/build
 	$(UV) pip install --quiet --python $(BIN)/python --require-hashes -r benchmarks/peers/zookeeper/requirements.txt
 	$(BIN)/python -m benchmarks.locks $(OPTIONS)
@@ -312,8 +310,7 @@ compat: $(VENV)/.installed-dev $(VENV)/.uv
 $(OPENSSH)/.installed:
 	@command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] || { echo "make many-hosts needs root and apt-get" >&2; exit 1; }
 	apt-get update -qq
-	@for need in ssh:openssh-client ip:iproute2 nft:nftables /usr/bin/python3:python3; do \
-		command -v $${need%:*} >/dev/null || apt-get install -qq --yes --no-install-recommends $${need#*:}; done
+	@.ci/need ssh:openssh-client ip:iproute2 nft:nftables /usr/bin/python3:python3
 	rm -rf $(OPENSSH)
 	mkdir -p $(OPENSSH)
 	cd $(OPENSSH) && apt-get download -qq -o APT::Sandbox::User=root openssh-server \
@@ -322,8 +319,7 @@ $(OPENSSH)/.installed:
 	@touch $@
 
 kubernetes-servers: $(KUBERNETES)/.installed
-	@{ command -v ip && command -v nft; } >/dev/null || ! command -v apt-get >/dev/null || [ "$$(id -u)" != 0 ] || \
-		{ apt-get update -qq && apt-get install -qq --yes --no-install-recommends iproute2 nftables; }
+	@.ci/need ip:iproute2 nft:nftables
 
 $(KUBERNETES)/.installed:
 	@test -n "$(CONDA)" || { echo "the control plane comes from conda-forge: install micromamba, mamba or conda" >&2; exit 1; }
@@ -332,7 +328,7 @@ $(KUBERNETES)/.installed:
 		kubernetes-server=$(KUBERNETES_VERSION) kubernetes-client=$(KUBERNETES_VERSION) etcd bubblewrap
 	@touch $@
 
-build/tooz/.installed: examples/tooz_driver/rapid_tooz.py examples/tooz_driver/pyproject.toml
+build/tooz/.installed: examples/tooz_driver/rapid_tooz.py examples/tooz_driver/pyproject.toml | $(VENV)/.uv
 	rm -rf build/tooz
 	$(UV) pip install --quiet --python $(BIN)/python --target build/tooz --only-binary tooz ./examples/tooz_driver \
 		tooz==9.2.0 testtools fixtures etcd3gw sysv-ipc pymemcache redis

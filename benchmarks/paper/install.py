@@ -56,7 +56,8 @@ def _install_programs(programs: dict[str, str]) -> Iterator[str]:
     for name, package in programs.items():
         if shutil.which(name, path=path):
             continue
-        if os.geteuid() != 0 or not shutil.which("apt-get"):
+        is_asked = os.environ.get("INSTALL_SYSTEM_PACKAGES") == "1"
+        if not is_asked or os.geteuid() != 0 or not shutil.which("apt-get"):
             yield f"{name}: not installed; on Debian, as root: apt-get install {package}"
         elif problem := _run(
             ["apt-get", "update", "-qq"],
