@@ -70,6 +70,8 @@ FRAME_OVERHEAD = 2048
 UNREADABLE = (DecodeError, ValueError, RecursionError)
 """The exceptions that protobuf raises for malformed bytes. In pure Python these include ValueError for text
 that is not valid UTF-8 and, in older releases, RecursionError for nested groups."""
+FULL_PACKET = 9216
+"""The bytes of a message that fills a packet on any network, also with jumbo frames."""
 FEW = 256
 """Messages with at most this many values are encoded without estimating their size first."""
 
@@ -119,6 +121,12 @@ def encode(message: Message) -> bytes:
     kind, pack = _PACK[type(message)]
     # deterministic, because protobuf otherwise chooses the order of the metadata
     return pb.Message(**{kind: pack(message)}).SerializeToString(deterministic=True)
+
+
+def pad(encoded: bytes, size: int = FULL_PACKET) -> bytes:
+    """Lengthen an encoded message to at least ``size`` bytes, or to a full packet if that is less."""
+    missing = max(0, min(size, FULL_PACKET) - len(encoded))
+    return encoded + pb.Message(padding=bytes(missing)).SerializeToString()
 
 
 def decode(data: bytes, sender: Endpoint) -> Message:
@@ -193,6 +201,7 @@ def _pack_probe_ack(message: ProbeAck) -> pb.ProbeAck:
         cluster_name=message.cluster_name,
         hold=values.embargo(message.embargo),
         cleared=message.cleared,
+        leaseless=message.leaseless,
         examined=message.passed is not None,
         passed=message.passed,
     )
@@ -213,6 +222,7 @@ def _unpack_probe_ack(raw: pb.ProbeAck, sender: Endpoint) -> ProbeAck:
         cluster_name=read_name(raw.cluster_name),
         embargo=values.read_embargo(raw),
         cleared=raw.cleared,
+        leaseless=raw.leaseless,
         passed=raw.passed if raw.examined else None,
     )
 

@@ -41,7 +41,7 @@ class Header(_message.Message):
     def __init__(self, kind: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., k: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
 
 class Message(_message.Message):
-    __slots__ = ("probe", "probe_ack", "join_request", "join_reply", "observe_request", "admitted", "restarted", "leaving", "gossip_batch", "decided", "configuration_request", "cuts", "snapshot", "new_cluster_forced", "joiner_unreachable", "update_request", "lease_request", "lease_query", "lease_grant", "lease", "joiners")
+    __slots__ = ("probe", "probe_ack", "join_request", "join_reply", "observe_request", "admitted", "restarted", "leaving", "gossip_batch", "decided", "configuration_request", "cuts", "snapshot", "new_cluster_forced", "joiner_unreachable", "update_request", "lease_request", "lease_query", "lease_grant", "lease", "joiners", "padding")
     PROBE_FIELD_NUMBER: _ClassVar[int]
     PROBE_ACK_FIELD_NUMBER: _ClassVar[int]
     JOIN_REQUEST_FIELD_NUMBER: _ClassVar[int]
@@ -63,6 +63,7 @@ class Message(_message.Message):
     LEASE_GRANT_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     JOINERS_FIELD_NUMBER: _ClassVar[int]
+    PADDING_FIELD_NUMBER: _ClassVar[int]
     probe: Probe
     probe_ack: ProbeAck
     join_request: JoinRequest
@@ -84,7 +85,8 @@ class Message(_message.Message):
     lease_grant: LeaseGrant
     lease: Lease
     joiners: Joiners
-    def __init__(self, probe: _Optional[_Union[Probe, _Mapping]] = ..., probe_ack: _Optional[_Union[ProbeAck, _Mapping]] = ..., join_request: _Optional[_Union[JoinRequest, _Mapping]] = ..., join_reply: _Optional[_Union[JoinReply, _Mapping]] = ..., observe_request: _Optional[_Union[ObserveRequest, _Mapping]] = ..., admitted: _Optional[_Union[Admitted, _Mapping]] = ..., restarted: _Optional[_Union[Restarted, _Mapping]] = ..., leaving: _Optional[_Union[Leaving, _Mapping]] = ..., gossip_batch: _Optional[_Union[GossipBatch, _Mapping]] = ..., decided: _Optional[_Union[Decided, _Mapping]] = ..., configuration_request: _Optional[_Union[ConfigurationRequest, _Mapping]] = ..., cuts: _Optional[_Union[Cuts, _Mapping]] = ..., snapshot: _Optional[_Union[Snapshot, _Mapping]] = ..., new_cluster_forced: _Optional[_Union[NewClusterForced, _Mapping]] = ..., joiner_unreachable: _Optional[_Union[JoinerUnreachable, _Mapping]] = ..., update_request: _Optional[_Union[UpdateRequest, _Mapping]] = ..., lease_request: _Optional[_Union[LeaseRequest, _Mapping]] = ..., lease_query: _Optional[_Union[LeaseQuery, _Mapping]] = ..., lease_grant: _Optional[_Union[LeaseGrant, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., joiners: _Optional[_Union[Joiners, _Mapping]] = ...) -> None: ...
+    padding: bytes
+    def __init__(self, probe: _Optional[_Union[Probe, _Mapping]] = ..., probe_ack: _Optional[_Union[ProbeAck, _Mapping]] = ..., join_request: _Optional[_Union[JoinRequest, _Mapping]] = ..., join_reply: _Optional[_Union[JoinReply, _Mapping]] = ..., observe_request: _Optional[_Union[ObserveRequest, _Mapping]] = ..., admitted: _Optional[_Union[Admitted, _Mapping]] = ..., restarted: _Optional[_Union[Restarted, _Mapping]] = ..., leaving: _Optional[_Union[Leaving, _Mapping]] = ..., gossip_batch: _Optional[_Union[GossipBatch, _Mapping]] = ..., decided: _Optional[_Union[Decided, _Mapping]] = ..., configuration_request: _Optional[_Union[ConfigurationRequest, _Mapping]] = ..., cuts: _Optional[_Union[Cuts, _Mapping]] = ..., snapshot: _Optional[_Union[Snapshot, _Mapping]] = ..., new_cluster_forced: _Optional[_Union[NewClusterForced, _Mapping]] = ..., joiner_unreachable: _Optional[_Union[JoinerUnreachable, _Mapping]] = ..., update_request: _Optional[_Union[UpdateRequest, _Mapping]] = ..., lease_request: _Optional[_Union[LeaseRequest, _Mapping]] = ..., lease_query: _Optional[_Union[LeaseQuery, _Mapping]] = ..., lease_grant: _Optional[_Union[LeaseGrant, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., joiners: _Optional[_Union[Joiners, _Mapping]] = ..., padding: _Optional[bytes] = ...) -> None: ...
 
 class Endpoint(_message.Message):
     __slots__ = ("host", "port")
@@ -254,7 +256,7 @@ class HoldNotice(_message.Message):
     def __init__(self, serial: _Optional[int] = ..., seconds: _Optional[float] = ..., rival: _Optional[bytes] = ..., contact: _Optional[_Union[Endpoint, _Mapping]] = ...) -> None: ...
 
 class ProbeAck(_message.Message):
-    __slots__ = ("node_id", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "cleared", "examined", "passed")
+    __slots__ = ("node_id", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "cleared", "examined", "passed", "leaseless")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -269,6 +271,7 @@ class ProbeAck(_message.Message):
     CLEARED_FIELD_NUMBER: _ClassVar[int]
     EXAMINED_FIELD_NUMBER: _ClassVar[int]
     PASSED_FIELD_NUMBER: _ClassVar[int]
+    LEASELESS_FIELD_NUMBER: _ClassVar[int]
     node_id: bytes
     sequence: int
     cluster_id: bytes
@@ -283,7 +286,8 @@ class ProbeAck(_message.Message):
     cleared: bool
     examined: bool
     passed: bool
-    def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ...) -> None: ...
+    leaseless: bool
+    def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ..., leaseless: _Optional[bool] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
     __slots__ = ("node_id", "protocol", "k", "h", "l", "expected_cluster_id", "attempt", "candidate", "cluster_name")

@@ -107,6 +107,8 @@ class ProbeAck:
     embargo: EmbargoNotice | None = None
     cleared: bool = False
     passed: bool | None = None
+    leaseless: bool = False
+    """Whether the subject needs a lease, and has had none for the duration of one."""
 
 
 @dataclass(slots=True)

@@ -12,9 +12,11 @@ from typing import TYPE_CHECKING
 from rapid.concurrency.futures import uncancellable_future
 from rapid.errors import StateError, StateFileError
 from rapid.log import log
+from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.protocol.context import ANY_NODE
 from rapid.protocol.durable import DurableState
-from rapid.protocol.messages import Header, Message
+from rapid.protocol.messages import Header, Message, Probe
 from rapid.protocol.outputs import (
     Discover,
     Event,
@@ -103,6 +105,7 @@ class Driver:
         self._stopping = asyncio.Event()
         self._error: BaseException | None = None
         self._core: Core | None = None
+        self._installed: Configuration | None = None
         self._checks: HealthChecks | None = None
         if options.health_check is not None:
             from rapid.runtime.health_checks import HealthChecks
@@ -277,6 +280,8 @@ class Driver:
             options.settings, self._received, self._send_failed, self._counts, options.tls, self._refusal
         )
         self._transport = transport
+        failures = getattr(options.failure_detector, "failures", options.settings.detector_failures)
+        transport.spares.tolerates_a_miss = failures != 1
         try:
             me = await transport.bind(listen)
             if advertise == AUTO:
@@ -425,6 +430,9 @@ class Driver:
     def _do(self, output: Output) -> None:
         assert self._transport is not None, "the transport is created before the node"
         match output:
+            case Send(to, Probe(sequence=0) as probe) if self._is_joiner(to, probe.target):
+                # one that is admitted and cannot receive its view would count as a failed voter
+                self._transport.send(to, probe, tests_path=True)
             case Send(to, message):
                 self._transport.send(to, message)
             case Reply(token, message):
@@ -433,12 +441,7 @@ class Driver:
                 log.debug("a message was rejected", reason=reason, sender=sender and str(sender))
             case Notify(event):
                 if isinstance(event, Installed):
-                    self._transport.release_seeds()
-                    if self._proofs is not None:
-                        self._proofs.follow(event)
-                    self._check_directory()
-                    if self._checks is not None:
-                        self._checks.forget_removed(event.configuration)
+                    self._on_installed(event)
                 elif isinstance(event, LeaseRenewed) and self._proofs is not None:
                     self._proofs.leased_until = max(self._proofs.leased_until, event.until)
                 self._happened(event)
@@ -450,6 +453,19 @@ class Driver:
             case HealthCheckRequest(member, sequence):
                 assert self._checks is not None, "the node requests health checks only when one is configured"
                 self._checks.begin(member, sequence)
+
+    def _on_installed(self, event: Installed) -> None:
+        self._installed = event.configuration
+        self.transport.release_seeds()
+        if self._proofs is not None:
+            self._proofs.follow(event)
+        self._check_directory()
+        if self._checks is not None:
+            self._checks.forget_removed(event.configuration)
+
+    def _is_joiner(self, endpoint: Endpoint, node_id: NodeId) -> bool:
+        member = None if self._installed is None else self._installed.member(endpoint)
+        return node_id != ANY_NODE and (member is None or member.node_id != node_id)
 
     def _arm(self, deadline: float | None) -> None:
         """Make the timer fire at the deadline or earlier; when it fires early, it is set again."""

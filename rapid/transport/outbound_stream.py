@@ -7,6 +7,7 @@ import contextlib
 import errno
 import socket
 from collections.abc import Sequence
+from math import inf
 from typing import Any, Protocol
 
 from rapid.deprecated.wire import FRAME_TOO_LARGE
@@ -72,12 +73,26 @@ class OutboundStream(Stream):
         self.endpoint = endpoint
         self.to_seed = False
         """Whether a request to join was sent since this process last joined."""
+        self.unanswered, self.asked_at = 0, 0.0
+        """The number of probes since the last answer, and when the first of them was sent."""
+        self.wary_until = -inf
+        """Until when the failure detector remembers the miss on the stream that this one has replaced."""
+        self.largest_message = 0
+        self.padded_for: bytes | None = None
+        """The node id of the joiner that has got a large probe on this stream."""
+        self.is_spent = False
+        """Whether the next message needs a new connection, which may lead to another process."""
         self._failed_at = failed_at
         self._channel: grpc.aio.Channel | None = None
         self._call: Any = None  # grpc's call types are generic in ways that its stubs get wrong
         self._open = False
         self._addresses: Sequence[str] = ()
         self._reading: asyncio.Task[None] | None = None
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the peer has accepted this stream."""
+        return self._open
 
     def close(self) -> None:
         """Close the stream without reporting a failure."""

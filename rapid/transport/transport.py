@@ -8,6 +8,7 @@ import logging
 import os
 from collections import Counter
 from collections.abc import Awaitable, Callable, Hashable, Sequence
+from math import inf
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -16,12 +17,13 @@ from rapid.errors import BindError, TLSError
 from rapid.grpc_import import grpc, let_children_end, require_usable, warn_at_fork
 from rapid.log import log
 from rapid.overlay.member import Endpoint
-from rapid.proto.codec import Encoder
+from rapid.proto.codec import Encoder, pad
 from rapid.proto.frames import FRAME_OVERHEAD, ByteBudget, accept_all
 from rapid.proto.pieces import Encoded, LargeMessage
-from rapid.protocol.messages import Header, JoinRequest, Message, ObserveRequest
+from rapid.protocol.messages import Header, JoinRequest, Message, ObserveRequest, Probe
 from rapid.settings import Settings
 from rapid.transport import untraced
+from rapid.transport.aliases import Aliases
 from rapid.transport.capacity import Capacity, Openings, capacity
 from rapid.transport.free_port import try_bind
 from rapid.transport.grpc_options import Options, server_options
@@ -30,6 +32,7 @@ from rapid.transport.outbound_stream import OutboundStream, tcp_listens
 from rapid.transport.pure_protobuf import warn_of_pure_protobuf
 from rapid.transport.reachability import STOPPED, Outages, Refusals
 from rapid.transport.resolver import Resolver, is_address, target
+from rapid.transport.spares import Spares
 from rapid.transport.status_service import STATUS_METHOD, StatusService
 from rapid.transport.streams import CALLS_METHOD, METHOD, InboundStream, Stream
 
@@ -135,6 +138,8 @@ class Transport:
         self.outages: Outages = Outages(self.loop.time)
         self.refusals: Refusals = Refusals(self.loop.time)
         self.status: StatusService = StatusService(stats)
+        self.spares: Spares = Spares(self, self.loop.time)
+        self._aliases = Aliases(2 * settings.seed_probe_interval, stats)
         self._refusal = refusal
         self.capacity: Capacity = capacity()
         self._logged: set[str] = set()
@@ -230,12 +235,18 @@ class Transport:
         await self._server.start()
         self._sweep_idle()
 
-    def send(self, to: Endpoint, message: Message) -> None:
-        """Queue a message for a peer, and open a stream to it when there is none."""
+    def send(self, to: Endpoint, message: Message, *, tests_path: bool = False) -> None:
+        """Queue a message for a peer, and open a stream to it when there is none.
+
+        A probe that ``tests_path`` arrives only if packets of full size do.
+        """
         if self.closed:
             self.stats["dropped:closed"] += 1
             return
         stream = self._outbound.pop(to, None)
+        if stream is not None and stream.is_spent:
+            stream.close()
+            stream = None
         if stream is None:
             failed_at, _ = self._failures.get(to, (None, ""))
             stream = OutboundStream(self, to, failed_at=failed_at)
@@ -247,7 +258,14 @@ class Transport:
         if type(message) is JoinRequest:
             stream.to_seed = True
         self.refusals.note(message, to, None)
-        stream.put(self._encode(message, to))
+        encoded = self._encode(message, to)
+        if type(message) is Probe and type(encoded) is bytes:
+            if tests_path and stream.padded_for != message.target:
+                stream.padded_for, encoded = message.target, pad(encoded)
+            self.spares.on_probe(stream, encoded)
+        if len(encoded) > stream.largest_message:
+            stream.largest_message = len(encoded)
+        stream.put(encoded)
 
     def release_seeds(self) -> None:
         """Close the streams to seeds soon, unless they are used again. Call this when the process has joined.
@@ -295,6 +313,7 @@ class Transport:
             await asyncio.wait(writing, timeout=FLUSH_TIMEOUT)
         for stream in list(self._outbound.values()):
             stream.close()
+        self.spares.close_unused(inf)
         if is_planned_stop:
             for inbound in self._inbound:
                 inbound.end(STOPPED, grpc.StatusCode.UNAVAILABLE)
@@ -359,7 +378,16 @@ class Transport:
                 stream.join_attempt = last.attempt
             elif type(last) is ObserveRequest and last.relay and stream in self._inbound:
                 self._waiting_joiners[stream] = None
+            elif type(stream) is OutboundStream:
+                self._on_answer(stream, last)
             self.received(messages, stream)
+
+    def _on_answer(self, stream: OutboundStream, answer: Message) -> None:
+        peer = stream.endpoint
+        if self.spares.on_answer(stream, self._outbound.get(peer)):
+            self._outbound[peer] = stream
+        if answer.sender != peer and not stream.is_spent:
+            stream.is_spent = self._aliases.on_answer(peer, answer, self.loop.time())
 
     def refused(self, header: Header) -> str | None:
         """Return a reason to skip a large message, or None. Skipped messages are counted and logged."""
@@ -390,6 +418,8 @@ class Transport:
 
     def stream_failed(self, stream: OutboundStream, refused: bool, reason: str) -> None:
         """Note the failure of a stream to a peer, and report it."""
+        if self.spares.forget(stream):
+            return
         endpoint = stream.endpoint
         if self._outbound.get(endpoint) is stream:
             del self._outbound[endpoint]
@@ -448,6 +478,7 @@ class Transport:
             if stream.last_put < long_ago:
                 del self._outbound[endpoint]
                 stream.close()
+        self.spares.close_unused(long_ago)
         for inbound in list(self._inbound):
             timeout = QUIET_TIMEOUT if inbound.received else FIRST_FRAME_TIMEOUT
             if inbound.last_received < loop.time() - timeout:

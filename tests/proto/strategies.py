@@ -169,6 +169,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             cluster_name=names,
             embargo=embargoes,
             cleared=st.booleans(),
+            leaseless=st.booleans(),
             passed=st.none() | st.booleans(),
         ),
         JoinRequest: whole(

@@ -1,0 +1,1 @@
+"""Real members in virtual time, on networks whose connections fail."""
