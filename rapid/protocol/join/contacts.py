@@ -51,6 +51,8 @@ class Contacts:
         self._closed: set[Endpoint] = set()
         self._mine = {me}
         """The addresses at which this process has reached itself."""
+        self._shared: dict[Endpoint, None] = {}
+        """The seeds at which another process has answered under its own address."""
         self._trusted = trusted
         self._clusters: dict[ClusterId, None] = {}
         """The clusters of members that have answered."""
@@ -113,10 +115,15 @@ class Contacts:
         self._mine.add(seed)
         self.discovered(self._discovered)
 
+    def record_alias(self, seed: Endpoint) -> None:
+        """Keep asking a seed that has led to another process, even if it also leads to this one."""
+        _remember(self._shared, (seed,), NAMED_LIMIT)
+
     def begin_round(self) -> list[Endpoint]:
         """Take over the newest seeds, and return the peers to ask in this round."""
         self.seeds = self.next_seeds
-        return list(dict.fromkeys((*self.seeds, *self._probers)))
+        balanced = (seed for seed in self._discovered if seed in self._shared)
+        return list(dict.fromkeys((*self.seeds, *balanced, *self._probers)))
 
     def expects(self, sender: Endpoint) -> bool:
         """Return whether this process has a reason to ask this peer."""

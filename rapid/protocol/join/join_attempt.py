@@ -30,6 +30,9 @@ from rapid.protocol.recovery.roll_call import RollCall
 
 OBSERVE_ATTEMPTS = 3
 """How long a joiner waits for its observers, in ``join_attempt_timeout``."""
+SELF_CHECKS = 10
+"""How often a process asks a seed again that has led to itself. If a balancer hides one other replica that
+long, as once in 2,000 starts, the process founds a cluster, which merges during its embargo."""
 
 ADMITTING = (JoinStatus.SAFE_TO_JOIN, JoinStatus.ADDRESS_IN_USE, JoinStatus.WAITING)
 """The answers after which a joiner asks to be observed, if they name a cluster."""
@@ -248,11 +251,15 @@ class JoinAttempt:
             self._extend_deadline(now)
         self._contacts.answered(reply, now)
         if reply.node_id == self.member.node_id:
-            if asked is not None:  # this seed is another address of this process
+            if asked is not None and asked.seed in self._contacts.next_seeds:
+                # the seed is another address of this process, or a balancer that also leads to others
+                self._asking.round.repeat(asked.seed, SELF_CHECKS)
                 self._contacts.is_me(asked.seed)
                 self._founding.follow_seeds()
             self._ask_next_now(now)
             return None
+        if asked is not None and asked.seed != reply.sender:
+            self._contacts.record_alias(asked.seed)
         self._contacts.name(reply.sender, *reply.observers, *reply.old_observers)
         return self._follow(reply, asked, now)
 

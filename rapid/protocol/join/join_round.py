@@ -41,6 +41,10 @@ class JoinRound:
         self._known.update(new)
         self._waiting += new
 
+    def repeat(self, peer: Endpoint, times: int) -> None:
+        """Ask this peer so many more times, after all others."""
+        self._waiting += [peer] * times
+
     def postpone(self, peer: Endpoint) -> bool:
         """Ask this peer again after all others; return False if that was done before."""
         if peer in self._postponed:

@@ -392,13 +392,25 @@ def test_a_restarted_process_without_live_seeds_rejoins_through_its_observers(na
         assert stage.until(lambda: again.configuration is not None)
 
 
-def test_a_seed_address_of_this_process_itself_is_asked_once() -> None:
+def test_a_seed_address_of_this_process_itself_is_asked_in_one_round_only() -> None:
     joiner = JoinerHarness(at(1), at(2))
     own = JoinReply(at(0), JoinStatus.NOT_A_MEMBER, None, 0, (), "", joiner.member.node_id, 1)
-    joiner.seeds[at(1)] = lambda request: own
+    joiner.seeds[at(1)] = lambda request: replace(own, attempt=request.attempt)
     joiner.run(5.0)
-    assert [seed for _, seed in joiner.asked].count(at(1)) == 1
+    assert [seed for _, seed in joiner.asked].count(at(1)) == 11
     assert [seed for _, seed in joiner.asked].count(at(2)) > 2
+
+
+def test_a_seed_that_leads_to_this_process_and_to_another_is_asked_in_each_round() -> None:
+    joiner = JoinerHarness(at(1))
+
+    def balance(request):
+        sender, node_id = (at(2), None) if request.attempt == 3 else (at(0), joiner.member.node_id)
+        return JoinReply(sender, JoinStatus.NOT_A_MEMBER, None, 0, (), "", node_id, request.attempt)
+
+    joiner.seeds[at(1)] = balance
+    joiner.run(5.0)
+    assert 13 < len(joiner.asked) < 25
 
 
 def test_the_first_seed_founds_a_cluster_though_its_seed_address_is_an_alias() -> None:
