@@ -41,6 +41,8 @@ class AlertReason(IntEnum):
     """Another process answers at the address, or this process answers as a member of another cluster."""
     REINFORCED = 5
     """The observer repeats the reports of enough others, without a verdict of its own (paper section 4.2)."""
+    STARVED = 6
+    """The subject answers, but gets no lease while the observer does."""
 
 
 REVISION_LIMIT = 1 << 31

@@ -272,7 +272,7 @@ class Membership:
         """Begin the present epoch: repeat this member's own requests, and handle the early ones of others."""
         context, mine = self._context, self.configuration
         context.lease.begin(mine, cut, now)
-        self.leasing = Leasing(context, self.epoch)
+        self.leasing = Leasing(context, self.epoch, self.leasing.starvation)
         self.update = None
         if (known := mine.member(context.me)) is None:
             context.lease.end()  # a seat only grants leases

@@ -14,6 +14,7 @@ REMOVAL_REASONS = {
     "silent": "it did not answer probes",
     "refused": "its host refused connections",
     "unhealthy": "it failed their health check",
+    "starved": "it got no lease while other members did",
     "replaced": "another process answered at its address",
 }
 """What each reason of a :class:`rapid.Removal` says about a member that its observers reported."""
@@ -66,7 +67,7 @@ def explain_eviction(
     """
     if paused:
         return f"this process did not run for {paused:.0f} s: it was suspended, or got no processor time"
-    if verdict in ("unhealthy", "replaced"):
+    if verdict in ("unhealthy", "starved", "replaced"):
         return f"its observers reported that {REMOVAL_REASONS[verdict]}"
     if failed_peers:
         return f"the network failed: this member could not reach {list_failures(failed_peers)}"

@@ -108,8 +108,8 @@ class RejoinCheck:
         if self._rounds < ROUNDS:
             self._probe(now)
             return False
-        if objectors := self._find_objectors():
-            self.reason = f"the application's health check finds it unhealthy at {', '.join(objectors)}"
+        if obstacle := self._find_obstacle(now):
+            self.reason = obstacle
             self._reset()
             self._probe(now)
             return False
@@ -123,6 +123,15 @@ class RejoinCheck:
         self.due = now + backoff(min(self._pause, longest), self._failures, longest)
         self._failures += 1
         return False
+
+    def _find_obstacle(self, now: float) -> str | None:
+        """Return why this process would be removed again although its peers answer, or None."""
+        if objectors := self._find_objectors():
+            return f"the application's health check finds it unhealthy at {', '.join(objectors)}"
+        witness = self._context.witness
+        if self._answers and self._context.lease.used and witness is not None and not witness.is_listed(now):
+            return witness.obstacle(now)
+        return None
 
     def _find_objectors(self) -> list[str]:
         """Return the observers whose health check has failed, if their reports would remove this process."""

@@ -9,7 +9,8 @@ from rapid.protocol.context import Context
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.lease.keeper import LeaseKeeper
 from rapid.protocol.lease.own_lease import NUMBER_BITS, RETRY_AFTER
-from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest
+from rapid.protocol.lease.starvation import Starvation
+from rapid.protocol.messages import Lease, LeaseGrant, LeaseMessage, LeaseQuery, LeaseRequest, ProbeAck
 from rapid.protocol.outputs import LeaseRenewed
 
 
@@ -20,7 +21,8 @@ class Leasing:
     of the cluster it neither asks for a lease nor grants one.
     """
 
-    def __init__(self, context: Context, epoch: Epoch) -> None:
+    def __init__(self, context: Context, epoch: Epoch, starvation: Starvation | None = None) -> None:
+        self.starvation = starvation or Starvation(context)
         self._context = context
         self._epoch = epoch
         self._keeper: LeaseKeeper | None = None
@@ -100,6 +102,14 @@ class Leasing:
                 context.outbox.notify(
                     LeaseRenewed(mine.cluster_id, mine.version, until, self._settled, self._installed)
                 )
+            case Lease():
+                self.starvation.on_lease(message)
+
+    def is_starved(self, ack: ProbeAck, now: float) -> bool:
+        """Take the answer of a subject; return whether it gets no lease, although this member could."""
+        if ack.leaseless:
+            self._send_all(self.starvation.try_lease(self._epoch.configuration, ack.sender, now), now)
+        return self.starvation.is_starved(ack, now)
 
     def on_late(self, message: LeaseMessage) -> None:
         """Tell the version to a member that has turned to this further keeper, with a probe.

@@ -12,7 +12,7 @@ from rapid.consensus.quorum import classic_quorum
 from rapid.detection.backoff import backoff
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_2, ClusterId, Endpoint, NodeId
+from rapid.overlay.member import LEVEL_0_2, LEVEL_0_5, ClusterId, Endpoint, NodeId
 from rapid.protocol.lease.drift import at_least, at_most
 from rapid.protocol.lease.durations import Durations
 from rapid.protocol.messages import Lease, LeaseRequest
@@ -76,6 +76,7 @@ class OwnLease:
         """Whether a process has provably ended with all its work, so that its removal counts as a leave."""
         self._rng = rng
         self.used: bool = False
+        self._needed_since = -inf
         self.until: float = -inf
         self.due: float = inf
         self.former_until: float = inf
@@ -141,7 +142,7 @@ class OwnLease:
 
     def use(self, used: bool, now: float) -> None:
         """Start or stop renewing the lease. The application must be doing no exclusive work."""
-        self.used = used
+        self.used, self._needed_since = used, now
         self.until = self.until if used else -inf
         mine = self._configuration
         if mine is not None:
@@ -247,6 +248,13 @@ class OwnLease:
     def is_waiting(self) -> bool:
         """Whether the last request has not been answered yet."""
         return self.used and self._unanswered > 0
+
+    def is_lacking(self, now: float) -> bool:
+        """Return whether this member needs a lease, and has had none for the duration of one."""
+        mine = self._configuration
+        if not self.used or mine is None or mine.level < LEVEL_0_5:
+            return False
+        return now > max(self.until, self._needed_since) + self.duration
 
     def is_due_soon(self, now: float) -> bool:
         """Return whether an answer to a keeper should contain a request, because one is due about now."""

@@ -38,6 +38,7 @@ def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: fl
     context = parts.context
     is_cleared = context.witness is not None and context.witness.is_cleared(now)
     ack = ProbeAck(context.me, context.node_id, probe.sequence, *context.position(), is_cleared)
+    ack.leaseless = context.lease.is_lacking(now)
     if (applicant := probe.applicant) is not None and context.options.checks:
         # a stranger must not choose what the application's check connects to
         is_former_member = applicant.endpoint == probe.sender and context.is_known(probe.sender)
