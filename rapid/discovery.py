@@ -1,4 +1,4 @@
-"""Seeds from a list, DNS, a file, a directory or a program, for ``Cluster(seeds=...)``.
+"""Seeds from a list, DNS, Kubernetes, a file, a directory or a program, for ``Cluster(seeds=...)``.
 
 Each function here returns a provider: an async function that returns the seeds. The member calls it at the
 start, at every further attempt to join, and now and then afterwards. Names are resolved each time, and every
@@ -13,7 +13,8 @@ counted in ``stats`` as ``seed_lookups_failed``. A member whose provider returns
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+import re
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from math import inf
 from pathlib import Path
@@ -24,7 +25,7 @@ from rapid.durations import Duration, to_seconds
 from rapid.errors import EndpointError, SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.parsing import decode, parse_address_lines
-from rapid.runtime.seeds import Directory, SeedProvider, TimedProvider, as_seeds, static
+from rapid.runtime.seeds import CurrentProvider, Directory, SeedProvider, TimedProvider, as_seeds, static
 from rapid.runtime.witness import Witnessing
 from rapid.transport.daemon_thread import on_daemon_thread
 
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from dns.name import Name
     from dns.resolver import Answer
 
-__all__ = ["SeedProvider", "command", "directory", "dns", "file", "srv", "static", "witness"]
+__all__ = ["SeedProvider", "command", "directory", "dns", "file", "kubernetes", "srv", "static", "witness"]
 
 _SIZE_LIMIT = 1 << 20
 
@@ -119,6 +120,54 @@ async def _resolve_srv(resolver: Resolver, name: Name) -> Answer:
     raise errors[list(dict.fromkeys(candidates)).index(name.derelativize(root))]
 
 
+def kubernetes(
+    selector: str | Mapping[str, str],
+    port: int | str,
+    *,
+    namespace: str | None = None,
+    service_account: str | os.PathLike[str] = "/var/run/secrets/kubernetes.io/serviceaccount",
+) -> SeedProvider:
+    """Provide the pods with these labels from the API of Kubernetes. Needs the extra ``kubernetes``.
+
+    A pod is listed once it has an address, ready or not, until it has ended, its grace period is over or its
+    node is lost. It is not listed while its container waits for a restart. The oldest pod comes first.
+
+    The pod's service account needs a Role that may ``list`` pods. Without it, the warning and the
+    :class:`rapid.JoinError` contain the Role to apply.
+
+    Args:
+        selector: The labels, or a selector as for ``kubectl get pods -l``, such as ``"app=shop"``.
+        port: The members' port, or its name in the pods' ``ports``. A pattern such as ``"rapid*"`` lists
+            several members in each pod.
+        namespace: By default that of this pod.
+        service_account: The directory with the files ``token``, ``ca.crt`` and ``namespace``.
+
+    Raises:
+        SettingsError: lightkube is not installed, or an argument is not valid.
+    """
+    try:
+        from rapid.runtime.kubernetes.api import PodLister
+    except ImportError as error:
+        raise SettingsError(
+            "seeds", f"Kubernetes needs lightkube ({error}): pip install 'rapid-membership[kubernetes]'"
+        ) from error
+    if isinstance(selector, Mapping) and all(isinstance(value, str) for value in selector.values()):
+        selector = ",".join(f"{key}={value}" for key, value in selector.items())
+    if not isinstance(selector, str) or not selector.strip():
+        raise SettingsError("selector", f"{selector!r}: expected the labels of the pods, such as 'app=shop'")
+    if isinstance(port, str) and port.strip().isdecimal():  # the name of a port has a letter
+        port = int(port)
+    if isinstance(port, bool):
+        raise SettingsError("port", f"{port}: expected a number or a name")
+    if not (port and isinstance(port, str)):
+        require_whole("port", port, 1, 65535)
+    if namespace is not None and not (isinstance(namespace, str) and re.fullmatch(r"[a-z0-9-]+", namespace)):
+        raise SettingsError("namespace", f"{namespace!r}: expected lower-case letters, digits and hyphens")
+    if not isinstance(service_account, str | os.PathLike):
+        raise SettingsError("service_account", f"{service_account!r} is not a path; give a directory")
+    return CurrentProvider(PodLister(selector.strip(), port, namespace, Path(service_account)))
+
+
 def command(
     arguments: Sequence[str | os.PathLike[str]], *, port: int | None = None, timeout: Duration = 10.0
 ) -> SeedProvider:
@@ -190,7 +239,7 @@ def directory(path: str | os.PathLike[str]) -> SeedProvider:
 
 
 def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProvider:
-    """Declare that a provider lists all replicas that may run, as a headless service in Kubernetes does.
+    """Declare that a provider lists all replicas that may run, as :func:`kubernetes` does.
 
     Survivors without a quorum then continue as a new cluster once the missing voters have been unlisted for
     ``wait``, and report :class:`rapid.VotersDropped`. In return a process joins only when it is listed, a
@@ -198,13 +247,15 @@ def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProv
     cluster begins exclusive work only after ``wait``.
 
     Give all members the same witness and ``wait``, and pass the result to ``Cluster(seeds=...)`` as it is.
-    It excludes ``state`` and ``cluster_id``.
+    It excludes ``state`` and ``cluster_id``. Except with :func:`kubernetes`, the default ``join_timeout`` of
+    30 s is doubled, because a name cache can hide a new replica for that long.
 
     Args:
         provider: Lists the address of each replica, as the other members know it. Each member calls it 14
             times during ``wait``.
         wait: By default seven leases or 14 probe intervals, whichever is longer: 14 s. It must be at least
-            four leases and eight probe intervals.
+            four leases and eight probe intervals. If members ask separate caches, give more than five times
+            their lifetime.
 
     Raises:
         SettingsError: An argument is not valid.

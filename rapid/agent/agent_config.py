@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from rapid.discovery import SeedProvider
     from rapid.transport.tls import TLS
 
-SEEDS = ("seeds", "seed_dns", "seed_srv", "seed_file", "seed_command", "seed_directory")
+SEEDS = ("seeds", "seed_dns", "seed_srv", "seed_file", "seed_command", "seed_directory", "seed_kubernetes")
 """The fields that set the seeds. Only one of them may be used."""
 SECRETS = ("secret", "secret_file")
 """The fields that set the shared secret. Only one of them may be used."""
@@ -42,7 +42,9 @@ class AgentConfig:
     seed_file: str | None = None
     seed_command: tuple[str, ...] = ()
     seed_directory: str | None = None
+    seed_kubernetes: str | None = None
     witness: bool = False
+    witness_wait: float | None = None
     metadata: Mapping[str, str] = field(default_factory=dict)
     votes: bool = True
     settings: Mapping[str, str | float] = field(default_factory=dict)
@@ -73,6 +75,8 @@ class AgentConfig:
 
         if self.listen is None:
             raise SettingsError("listen", "missing; give the HOST:PORT to listen on, such as 10.0.0.7:7400")
+        if self.witness_wait is not None and not self.witness:
+            raise SettingsError("witness_wait", "no effect without witness")
         return Cluster(
             _endpoint("listen", self.listen),
             seeds=self._witness() if self.witness else self._seeds(),
@@ -123,12 +127,13 @@ class AgentConfig:
 
         if self.seed_directory or not callable(seeds := self._seeds()):
             raise SettingsError(
-                "witness", "needs a list of all replicas: seed_dns, seed_command or seed_file"
+                "witness",
+                "needs a list of all replicas: seed_kubernetes, seed_dns, seed_command or seed_file",
             )
-        return witness(seeds)
+        return witness(seeds, wait=self.witness_wait)
 
     def _seeds(self) -> tuple[Endpoint, ...] | SeedProvider:
-        from rapid.discovery import command, directory, dns, file, srv
+        from rapid.discovery import command, directory, dns, file, kubernetes, srv
         from rapid.runtime.seeds import as_seeds
 
         given = [name for name in SEEDS if getattr(self, name)]
@@ -143,6 +148,10 @@ class AgentConfig:
             return file(self.seed_file)
         if self.seed_directory:
             return directory(self.seed_directory)
+        if self.seed_kubernetes:
+            if not (shared := _endpoint("listen", self.listen or "").port):
+                raise SettingsError("listen", "seed_kubernetes needs the port that all pods share, not 0")
+            return kubernetes(self.seed_kubernetes, shared)
         if self.seed_command:
             # cloud tools print hosts without ports, and members usually share one port
             port = _endpoint("listen", self.listen or "").port

@@ -49,6 +49,7 @@ _READERS: dict[str, Reader] = {
         for name, field in _FIELDS.items()
     },
     **dict.fromkeys(_PATHS, values.read_path),
+    "witness_wait": values.read_duration,
     "seeds": values.read_list,
     "seed_command": values.read_command,
     "metadata": values.read_metadata,

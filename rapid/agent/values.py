@@ -47,6 +47,11 @@ def as_text(value: object) -> str:
     raise ValueError(f"expected a single value, not a {'table' if isinstance(value, Mapping) else 'list'}")
 
 
+def read_duration(value: object, doubts: list[str]) -> float:
+    """Read seconds, or a duration with its unit."""
+    return parse_duration(as_text(value))
+
+
 def read_word(value: object, doubts: list[str]) -> str:
     """Read an address, a host name or an id."""
     return unquote(as_text(value)).rstrip(",; ")

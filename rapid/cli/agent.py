@@ -98,6 +98,7 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
         action=argparse.BooleanOptionalAction,
         help="the seeds list all replicas that may run: continue without voters that stay unlisted",
     )
+    option("--witness-wait", metavar="SECONDS", help="how long a voter must stay unlisted (14)")
     option("--cluster-id", metavar="HEX", help="join only the cluster with this id")
     option("--cluster-name", metavar="NAME", help="join only processes with the same name")
     option(
@@ -171,6 +172,13 @@ def _configure_seeds(seeds: argparse._MutuallyExclusiveGroup) -> None:
         default=SUPPRESS,
         metavar="NAME:PORT",
         help="join through the addresses of a DNS name",
+    )
+    seeds.add_argument(
+        "--seed-kubernetes",
+        action=_LastSeeds,
+        default=SUPPRESS,
+        metavar="SELECTOR",
+        help="join through the pods with these labels, such as app=shop. Needs the extra 'kubernetes'",
     )
     seeds.add_argument(
         "--seed-srv",

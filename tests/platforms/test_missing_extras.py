@@ -33,6 +33,7 @@ CASES = [
     ("cron", "cronsim", CRON),
     ("dns", "dns", SRV),
     ("dns", "dns", (*AGENT, "--seed-srv", "_rapid._tcp.example.org")),
+    ("kubernetes", "lightkube", ("-c", "import rapid; rapid.discovery.kubernetes('app=shop', 7400)")),
     ("tls", "cryptography", ("-m", "rapid", "certs", "pki", "--host", "a")),
     ("fastapi", "fastapi", ("-c", "import rapid.integrations.fastapi")),
     ("fastapi", "starlette", ("-c", "import rapid.integrations.fastapi")),

@@ -1,0 +1,1 @@
+"""The provider of :func:`rapid.discovery.kubernetes`. Needs the extra ``kubernetes``."""
