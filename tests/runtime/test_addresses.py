@@ -13,6 +13,8 @@ import pytest
 import rapid
 from rapid import Cluster, Endpoint, Settings, discovery
 from rapid.runtime.seeds import FAILED
+from rapid.testing import virtual
+from tests.support.joining import fail_to_join
 from tests.support.ports import free_port, free_ports
 from tests.support.processes import run_python
 from tests.support.waiting import until
@@ -123,12 +125,13 @@ async def test_several_start_with_the_same_names_as_seeds() -> None:
         await until_all_agree(clusters)
 
 
-async def test_an_expectation_that_is_not_met(monkeypatch: pytest.MonkeyPatch) -> None:
+@virtual
+async def test_an_expectation_that_is_not_met(network, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rapid.runtime.lifetime.JOIN_REPORT_TIMEOUT", 0.1)
     settings = Settings.local(join_attempt_timeout=0.1, join_timeout=1.0)
     async with AsyncExitStack() as stack:
-        a = await member(stack, V4, settings=Settings.local(leave_timeout=0.1))
-        late = Cluster(V4, seeds=[a.endpoint], bootstrap_expect=3, settings=settings)
+        a = await member(stack, network.address(), settings=Settings.local(leave_timeout=0.1))
+        late = Cluster(network.address(), seeds=[a.endpoint], bootstrap_expect=3, settings=settings)
         with pytest.raises(rapid.JoinError, match="the view holds 2 of the 3 processes expected"):
             await late.start()
 
@@ -187,9 +190,9 @@ async def test_a_file_that_comes_later(tmp_path: Path) -> None:
 
 
 async def test_what_is_wrong_with_the_seeds_is_in_the_error(tmp_path: Path) -> None:
-    settings = Settings.local(join_timeout=0.3)
-    with pytest.raises(rapid.JoinError, match="the seed provider: FileNotFoundError: .*nowhere"):
-        await Cluster(V4, seeds=discovery.file(tmp_path / "nowhere"), settings=settings).start()
+    await fail_to_join(
+        V4, "the seed provider: FileNotFoundError: .*nowhere", seeds=discovery.file(tmp_path / "nowhere")
+    )
 
 
 async def test_a_provider_that_fails_and_hangs_does_not_stop_a_member() -> None:
@@ -215,14 +218,13 @@ async def test_a_provider_that_fails_and_hangs_does_not_stop_a_member() -> None:
 
 
 async def test_a_provider_that_hangs_from_the_first_time_on() -> None:
-    settings = Settings.local(join_attempt_timeout=0.02, join_timeout=0.5)
-
     async def hanging() -> list[str]:
         await asyncio.Event().wait()
         return []
 
-    with pytest.raises(rapid.JoinError, match=r"the seed provider: no answer within 0.1 s"):
-        await Cluster(V4, seeds=hanging, settings=settings).start()
+    await fail_to_join(
+        V4, "the seed provider: no answer within 0.1 s", {"join_attempt_timeout": 0.02}, seeds=hanging
+    )
 
 
 # with TLS

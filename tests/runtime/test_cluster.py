@@ -19,6 +19,7 @@ from rapid.proto.frames import FrameWriter
 from rapid.protocol.messages import GossipBatch, Message, Probe, Snapshot
 from rapid.runtime.member_run import MemberRun
 from tests.support.internals import run_of
+from tests.support.joining import fail_to_join
 from tests.support.waiting import until
 
 ANY = "127.0.0.1:0"
@@ -256,8 +257,9 @@ async def test_a_port_in_use() -> None:
     [("127.0.0.1:1", "connection refused"), ("no-such-host.invalid:7400", "does not resolve")],
 )
 async def test_a_seed_that_cannot_be_reached(seed: str, trouble: str) -> None:
-    cluster = Cluster(ANY, seeds=[seed], settings=Settings.local(join_timeout=0.8))
-    with pytest.raises(rapid.JoinError, match=trouble):
+    await fail_to_join(ANY, trouble, seeds=[seed])
+    cluster = Cluster(ANY, seeds=[seed], settings=Settings.local(join_timeout=0.1))
+    with pytest.raises(rapid.JoinError):
         await cluster.start()
     with pytest.raises(rapid.StateError):
         await cluster.start()

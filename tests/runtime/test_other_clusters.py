@@ -13,6 +13,7 @@ from rapid import Change, Cluster, Evicted, OtherClusterFound, Settings, ViewGap
 from rapid.protocol.recovery.rivals import SETTLING_TIME
 from rapid.runtime.seeds import FAILED
 from rapid.testing import VirtualNetwork, virtual
+from tests.support.joining import fail_to_join
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -174,14 +175,9 @@ async def test_who_cannot_be_reached_is_told_so() -> None:
         b = await member(stack, V4, [a.endpoint])
         await until_all_agree([a, b])
         nowhere = f"127.0.0.1:{free_port()}"
-        stranger = Cluster(
-            V4, seeds=[a.endpoint], advertise=nowhere, settings=Settings.local(join_timeout=1.5)
-        )
-        with pytest.raises(rapid.JoinError) as refused:
-            await stranger.start()
-        assert f"{nowhere} was refused by its observers" in str(refused.value)
-        assert "(its host refused the connection)" in str(refused.value)
-        assert any(str(cluster.endpoint) in str(refused.value) for cluster in (a, b))
+        cause = f"{nowhere} was refused by its observers.*its host refused the connection"
+        error = await fail_to_join(V4, cause, seeds=[a.endpoint], advertise=nowhere)
+        assert any(str(cluster.endpoint) in str(error) for cluster in (a, b))
         assert a.view.size == 2
 
 

@@ -17,6 +17,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId
 from rapid.protocol.messages import GossipBatch
 from rapid.transport.transport import PLAINTEXT
+from tests.support.joining import fail_to_join
 from tests.support.library_loop import on_library_loop
 from tests.support.waiting import until
 from tests.transport.authority import CertificateAuthority
@@ -88,13 +89,10 @@ async def test_outsiders_neither_join_nor_alert(
     authority: CertificateAuthority, stranger: CertificateAuthority
 ) -> None:
     members = a, b, c = await three(Settings.local(), *[authority.tls()] * 3)
-    settings = Settings.local(join_timeout=0.7)
     before = a.view
     try:
         for tls, why in ((None, "perhaps it speaks only TLS"), (stranger.tls(), "TLS handshake failed: ")):
-            outsider = Cluster(HERE, seeds=[a.endpoint], settings=settings, tls=tls)
-            with pytest.raises(rapid.JoinError, match=f"{a.endpoint}: .*{why}"):
-                await outsider.start()
+            await fail_to_join(HERE, f"{a.endpoint}: .*{why}", seeds=[a.endpoint], tls=tls)
         for make in CLIENTS.values():
             said = accusation(before, c.endpoint, b.endpoint)
             code, _ = await call(a.endpoint, make(authority, stranger), said)
@@ -114,11 +112,8 @@ async def test_outsiders_neither_join_nor_alert(
 
 @on_library_loop
 async def test_a_member_with_tls_does_not_join_one_without(authority: CertificateAuthority) -> None:
-    settings = Settings.local(join_timeout=0.7)
-    async with Cluster(HERE, settings=settings) as a:
-        joiner = Cluster(HERE, seeds=[a.endpoint], settings=settings, tls=authority.tls())
-        with pytest.raises(rapid.JoinError, match="it does not speak TLS"):
-            await joiner.start()
+    async with Cluster(HERE, settings=Settings.local()) as a:
+        await fail_to_join(HERE, "it does not speak TLS", seeds=[a.endpoint], tls=authority.tls())
         assert a.view.size == 1
         assert not a.stats["messages_received"]
 
