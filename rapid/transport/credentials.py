@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import threading
 import time
@@ -45,6 +46,13 @@ class Credentials:
         self._newest = self._served = self._dialled = load(tls)
         self._channel = self._for_channels()
         self._next_warning = 0.0
+        self.rejection: str | None = None
+        """Why the files on disk are not in use; None while they are."""
+
+    @property
+    def doubts(self) -> tuple[str, ...]:
+        """Warnings about the secrets in use."""
+        return self._newest.doubts
 
     def require_host(self, host: str) -> None:
         """Require from now on that the certificate names this host, because peers that connect to it do."""
@@ -56,7 +64,7 @@ class Credentials:
         """Warn if the member's certificate, or an authority above it, expires soon. Call this regularly."""
         now = time.time()
         with self._lock:
-            if _find_expiring(self._newest, now) is None:
+            if _find_expiring(self._newest, now) is None and not (self.tls.uses_secret or self.rejection):
                 return
             # a quiet member opens no connection, and would not notice that the files were renewed
             self._reload_if_changed()
@@ -122,20 +130,26 @@ class Credentials:
         """Reload the files when they have changed, or were not valid the last time."""
         seen = fingerprint_files(self.tls)
         if seen == self._fingerprints:
+            self.rejection = None
             return
         try:
             found = load(self.tls)
             self._check(found)
         except TLSError as problem:
+            self.rejection = str(problem)
             if seen != self._refused:
                 self._refused = seen
                 self._stats["certificates_rejected"] += 1
-                log.warning(REFUSED, reason=str(problem), consequence="the last good ones stay in use")
+                consequence = "the last good ones stay in use"
+                if self.tls.uses_secret:
+                    log.report(logging.WARNING, REFUSED, reason=str(problem), consequence=consequence)
+                else:  # a certificate and its key are replaced one after the other
+                    log.warning(REFUSED, reason=str(problem), consequence=consequence)
         else:
             self._fingerprints = self._refused = seen
             if found.validity != self._newest.validity:
                 self._next_warning = 0.0
-            self._newest = found
+            self._newest, self.rejection = found, None
             self._stats["certificates_reloaded"] += 1
             log.info(RELOADED, certificate=os.fspath(self.tls.certificate))
 

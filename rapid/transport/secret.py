@@ -14,7 +14,8 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from rapid.errors import TLSError
-from rapid.parsing import decode, trim
+from rapid.parsing import decode, trim, unquote
+from rapid.transport.secret_strength import MIN_LENGTH, find_doubt, find_weakness
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
@@ -24,7 +25,6 @@ VARIABLE = "RAPID_SECRET"
 FILE_VARIABLE = "RAPID_SECRET_FILE"
 SERVER_NAME = "rapid.internal"
 """The name in every derived certificate. Whoever has the secret can issue any name, so none is a proof."""
-MIN_LENGTH = 32
 SECRETS_LIMIT = 8
 """Each secret costs a key derivation, and a rotation needs two."""
 FILE_LIMIT = 1 << 16
@@ -32,14 +32,15 @@ ADVICE = "create one with: openssl rand -hex 32"
 
 _WRAPPING = "\"'`[]\u201c\u201d\u2018\u2019"
 """Quotation marks and list brackets, which ``docker --env-file`` and templates leave around a value."""
-_WORD = rb"(?<![A-Za-z0-9])(?:[A-Z]?[a-z]{2,12}|[A-Z]{3,12})(?![A-Za-z0-9])"
+_ENCODED = r"[\w+/=-]*"
+"""Hexadecimal digits or Base64."""
 
 
 def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
     """Return the secrets in these values, in order. Raises :class:`TLSError` when one is weak or missing."""
     secrets = [secret for value in values for secret in _split(field, value)]
     for number, secret in enumerate(secrets, 1):
-        if weakness := _find_weakness(secret):
+        if weakness := find_weakness(secret):
             which = f"secret {number} of {len(secrets)}" if len(secrets) > 1 else "the secret"
             separators = " (commas, spaces and line breaks separate secrets)" * (len(secrets) > len(values))
             raise TLSError(field, f"{which} is too weak{separators}: {weakness}; {ADVICE}")
@@ -47,6 +48,23 @@ def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
     if len(secrets) > SECRETS_LIMIT:
         raise TLSError(field, f"{len(secrets)} secrets are more than {SECRETS_LIMIT}; remove the old ones")
     return secrets
+
+
+def list_doubts(secrets: Sequence[bytes], values: Sequence[object]) -> tuple[str, ...]:
+    """Return warnings about accepted secrets, and about the values that they were parsed from."""
+    if any(map(_is_misread_file, values)):
+        return (
+            "the bytes of a text file are used as they are, which gives another secret than the file;"
+            " use TLS.from_secret_file() on all members",
+        )
+    doubts = []
+    for number, secret in enumerate(secrets, 1):
+        which = f"secret {number} of {len(secrets)}" if len(secrets) > 1 else "the secret"
+        if doubt := find_doubt(secret):
+            doubts.append(f"{which} looks like {doubt}; {ADVICE}")
+        elif secret.isascii() and b"," in secret[MIN_LENGTH:-MIN_LENGTH]:
+            doubts.append(f"{which} is read as one password with commas; separate two by a space")
+    return tuple(doubts)
 
 
 def read_secrets(field: str, path: str) -> list[bytes]:
@@ -112,6 +130,23 @@ def _issue(authority: Ed25519PrivateKey, member: EllipticCurvePublicKey | None) 
         not_valid_before=datetime(1970, 1, 1, tzinfo=UTC),
         not_valid_after=datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC),
     ).add_extension(x509.BasicConstraints(ca=not member, path_length=None if member else 0), critical=True)
+    # strict verifiers require these three
+    usage = x509.KeyUsage(
+        digital_signature=bool(member),
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=not member,
+        crl_sign=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    builder = (
+        builder.add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(member or authority.public_key()), False)
+        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.public_key()), False)
+    )
     if member:
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
@@ -131,8 +166,9 @@ def _split(field: str, value: object) -> list[bytes]:
     if not isinstance(value, str):
         got = "None" if value is None else f"a value of type {type(value).__name__}"
         raise TLSError(field, f"got {got}; expected the secret as str or bytes; {ADVICE}")
-    text_only = re.sub(r"(?<![^\s,])#.*", "", trim(value))
-    words = [word for part in re.split(r"[\s,]+", text_only) if (word := trim(part).strip(_WRAPPING))]
+    words = [word for line in trim(value).split("\n") for word in _split_line(line)]
+    if not words and len(tokens := trim(value).split()) == 1 and (password := _read_password(tokens[0])):
+        words = [password]
     if not words:
         comment = " (# begins a comment)" * ("#" in value)
         raise TLSError(field, f"the secret is empty{comment}; {ADVICE}")
@@ -143,23 +179,51 @@ def _split(field: str, value: object) -> list[bytes]:
     return [word.encode() for word in words]
 
 
-def _find_weakness(secret: bytes) -> str | None:
-    """Return why a secret is easy to guess. This finds what people type; it cannot prove randomness."""
-    if len(secret) < MIN_LENGTH:
-        return f"it is shorter than {MIN_LENGTH} characters"
-    # a word counts as one character, and a character that continues a run or a repetition as none
-    rest = re.sub(_WORD, b"w", secret)
-    unpredictable = sum(
-        not (rest[at : at + 3] in rest[: at + 2] or (b - a == c - b and abs(c - b) <= 1))
-        for at, (a, b, c) in enumerate(zip(rest, rest[1:], rest[2:], strict=False))
-    )
-    if unpredictable < MIN_LENGTH // 2 + 2 or len(set(secret)) < 8:
-        return "it consists of words, runs or repetitions"
-    return None
+def _split_line(line: str) -> list[str]:
+    words = []
+    for token in line.split():
+        listed, *comment = re.split(r"(?:^|,)#", token, maxsplit=1)
+        parts = [word for part in listed.split(",") if (word := trim(part).strip(_WRAPPING))]
+        # a text that is valid as a list stays one: running clusters have derived their keys from its parts
+        if not all(map(_is_strong, parts)) and (password := _read_password(token)):
+            words.append(password)
+            continue
+        words += parts
+        if comment:
+            break
+    return words
+
+
+def _read_password(token: str) -> str | None:
+    """Return a random password whose commas, quotation marks and ``#`` belong to it, or None."""
+    parts = [part.strip(_WRAPPING) for part in token.removeprefix("#").split(",")]
+    # a list with a weak entry, a secret that is commented out, or a short one in quotation marks
+    if (
+        any(re.fullmatch(_ENCODED, part) and _is_strong(part) for part in parts)
+        or re.fullmatch(r"[0-9a-f]*", "".join(parts))
+        or re.fullmatch(_ENCODED, unquote(token))
+    ):
+        return None
+    readings = (token.strip(f"{_WRAPPING},"), unquote(token), token)
+    return next((one for one in readings if _is_strong(one) and not find_doubt(one.encode())), None)
+
+
+def _is_strong(word: str) -> bool:
+    return word.isascii() and find_weakness(word.encode()) is None
+
+
+def _is_misread_file(value: object) -> bool:
+    """Return whether these are bytes that would give other secrets as the contents of a file."""
+    if not isinstance(value, bytes | bytearray):
+        return False
+    try:
+        return parse_secrets("", [decode(bytes(value), strict=False)]) != parse_secrets("", [value])
+    except (TLSError, ValueError):
+        return False
 
 
 def _resembles_secret(path: str) -> bool:
     """Return whether a path that cannot be read may be a secret that was given in the wrong place."""
     folder = os.path.dirname(path)
     in_folder = folder != os.sep and os.path.isdir(folder)
-    return not in_folder and _find_weakness(os.fsencode(path)) is None
+    return not in_folder and find_weakness(os.fsencode(path)) is None

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import codecs
+import logging
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
-from typing import Literal, overload
+from typing import Any, Literal, overload
 
 from rapid.arguments import is_misread_as_flag
 from rapid.errors import WITHOUT_SSL, TLSError
+from rapid.log import log
 from rapid.parsing import unquote
 from rapid.transport import secret as shared
 
@@ -85,7 +87,8 @@ class TLS:
         Raises:
             TLSError: A secret is weak or empty, or the package ``cryptography`` is missing.
         """
-        return _from_secrets("secret", shared.parse_secrets("secret", [secret, *also_accepted]))
+        values = [secret, *also_accepted]
+        return _from_secrets("secret", shared.parse_secrets("secret", values), values=values)
 
     @staticmethod
     def from_secret_file(path: str | os.PathLike[str]) -> TLS:
@@ -129,20 +132,37 @@ class TLS:
         return None
 
 
-@dataclass(frozen=True, slots=True, repr=False, eq=False)
 class Material:
-    """The certificates and the key at one time, found to fit together."""
+    """The certificates and the key at one time. It is no dataclass, so ``asdict(tls)`` does not show the key.
 
-    ca: bytes
-    """The authorities' certificates."""
-    certificate: bytes
-    """The member's certificate chain."""
-    key: bytes
-    """The private key."""
-    names: frozenset[Name]
-    """The host names and addresses in the certificate."""
-    validity: tuple[tuple[str, float, float], ...] = ()
-    """The field, the start and the end (Unix times) of each certificate in the chain that can expire."""
+    Args:
+        ca: The authorities' certificates.
+        certificate: The member's certificate chain.
+        key: The private key.
+        names: The host names and addresses in the certificate.
+        validity: The field, the start and the end (Unix times) of each certificate that can expire.
+        doubts: Warnings about the secrets from which all this is derived.
+    """
+
+    __slots__ = ("ca", "certificate", "doubts", "key", "names", "validity")
+
+    def __init__(
+        self,
+        ca: bytes,
+        certificate: bytes,
+        key: bytes,
+        names: frozenset[Name],
+        validity: tuple[tuple[str, float, float], ...] = (),
+        doubts: tuple[str, ...] = (),
+    ) -> None:
+        self.ca, self.certificate, self.key = ca, certificate, key
+        self.names, self.validity, self.doubts = names, validity, doubts
+
+    def __getstate__(self) -> list[Any]:
+        return [self.ca, self.certificate, self.key, self.names, self.validity, self.doubts]
+
+    def __setstate__(self, state: list[Any]) -> None:
+        Material.__init__(self, *state)  # a pickle of 0.4.0 has no doubts
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
@@ -163,15 +183,24 @@ class SecretTLS(TLS):
 
 
 def _from_secrets(
-    field: str, secrets: list[bytes], file: str | None = None, fingerprint: Fingerprint = None
+    field: str,
+    secrets: list[bytes],
+    file: str | None = None,
+    fingerprint: Fingerprint = None,
+    values: Sequence[object] = (),
 ) -> SecretTLS:
+    doubts = shared.list_doubts(secrets, values)
+    for doubt in doubts:
+        log.report(logging.WARNING, "a secret is doubtful", reason=f"{file or field}: {doubt}")
     derived = f"<derived from {file or 'a secret'}>"
     return SecretTLS(
         ca=derived,
         certificate=derived,
         key=derived,
         server_name=shared.SERVER_NAME,
-        material=Material(*shared.derive_certificates(field, secrets), frozenset([shared.SERVER_NAME])),
+        material=Material(
+            *shared.derive_certificates(field, secrets), frozenset([shared.SERVER_NAME]), doubts=doubts
+        ),
         file=file,
         fingerprint=fingerprint,
     )

@@ -4,11 +4,14 @@ import base64
 import os
 import pickle
 import random
+import shutil
+import string
 import sys
 import threading
 import traceback
 from collections import Counter
 from contextlib import AsyncExitStack
+from dataclasses import asdict, astuple
 
 import pytest
 from cryptography import x509
@@ -16,10 +19,10 @@ from structlog.testing import capture_logs
 
 from rapid import TLS, Cluster, Endpoint, JoinError, Settings, SettingsError, TLSError
 from rapid.transport.credentials import Credentials
-from rapid.transport.secret import parse_secrets
-from rapid.transport.tls import load
+from rapid.transport.secret import list_doubts, parse_secrets
+from rapid.transport.tls import Material, load
 from tests.support.library_loop import on_library_loop
-from tests.support.processes import run_python
+from tests.support.processes import run_command, run_python
 from tests.support.waiting import until
 from tests.transport.test_transport import Peer
 
@@ -243,3 +246,60 @@ def test_a_member_writes_no_file_and_logs_no_key():
     done = run_python("-B", "-c", WATCHED, env={**os.environ, "RAPID_SECRET": OLD})
     assert "size 2" in done.stdout
     assert not [text for text in ("WROTE", OLD, "PRIVATE KEY") if text in done.stdout + done.stderr]
+
+
+def test_random_passwords_are_accepted_whole_and_can_be_rotated():
+    source = random.Random(1)
+    for length in (32, 40, 64) * 200:
+        password = "".join(
+            source.choices(string.ascii_letters + string.digits + string.punctuation, k=length)
+        )
+        [secret] = parse_secrets("secret", [password])
+        assert secret.decode() in password
+        assert not list_doubts([secret], [password])
+        if not password.startswith(("#", ",#")):  # beside another secret, that is a comment
+            assert parse_secrets("secret", [f"{OLD}\n{password}"]) == [OLD.encode(), secret]
+
+
+@pytest.mark.parametrize(
+    "text", [f"{OLD},{NEW[:20]}", f"{NEW},${{NEXT}}", f"#{OLD}", f'"{NEW[:31]}"', f"{OLD[:20]},{OLD[20:40]}"]
+)
+def test_a_mistake_in_a_list_is_not_taken_for_a_password(text):
+    with pytest.raises(TLSError):
+        parse_secrets("secret", [text])
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "donotusethisdefaultvalueinrealdeployments",
+        "AnotherLongPassphraseOfTheStagingShop42",
+        "mnbvcxzlkjhgfdsapoiuytrewq0987654321",
+        "/srv/k8s/shop-eu2/v3/b81c0d/rapid_2031/token9",
+        "arn:aws:secretsmanager:eu-west-2:730194826455:secret:shop-Xq81Lz",
+        "op://3xk7q2vd9/4mz8w1hb6t/credential5",
+        f"{NEW[:20]}!{NEW[20:]},{OLD[:20]}?,{OLD[20:40]}!{OLD[40:]}",
+        f"# cl\u00e9\n{OLD}\n".encode(),
+        OLD.encode("utf-16"),
+    ],
+)
+def test_a_doubtful_secret_is_used_as_it_is_with_a_warning(value):
+    assert parse_secrets("secret", [value]) == [value if isinstance(value, bytes) else value.encode()]
+    with capture_logs() as logs:
+        assert len(load(TLS.from_secret(value)).doubts) == 1
+    assert [entry["event"] for entry in logs] == ["a secret is doubtful"]
+    assert str(value)[5:20] not in str(logs)
+
+
+def test_no_dictionary_shows_the_key_and_pickles_of_0_4_load():
+    tls = TLS.from_secret(OLD)
+    assert "PRIVATE KEY" not in repr([tls, asdict(tls), astuple(tls), load(tls)])
+    (material := Material.__new__(Material)).__setstate__([b"ca", b"certificate", b"key", frozenset(), ()])
+    assert (material.key, material.doubts) == (b"key", ())
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl")
+def test_a_strict_verifier_accepts_the_certificates(tmp_path):
+    (ca := tmp_path / "ca").write_bytes(load(TLS.from_secret(NEW, OLD)).ca)
+    (member := tmp_path / "member").write_bytes(load(TLS.from_secret(OLD)).certificate)
+    assert run_command("openssl", "verify", "-x509_strict", "-CAfile", str(ca), str(member)).returncode == 0
