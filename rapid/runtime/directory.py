@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -35,6 +36,10 @@ KEPT_DEAD = 60.0
 ENDED_LIMIT = 4096
 """Node ids of ended members that a member remembers."""
 SIZE_LIMIT = 1 << 20
+LINES_LIMIT = 20_000
+"""The most lines that are read of one file. A member's own reach ``SIZE_LIMIT`` first."""
+MALFORMED_LIMIT = 16
+"""Malformed lines after which the rest of a file is skipped."""
 HEARTBEAT = 2.0
 """Seconds between the updates of a seed's modification time."""
 STALE_AFTER = 3 * HEARTBEAT
@@ -47,11 +52,14 @@ _descriptors: set[int] = set()
 class _Entry:
     """The file of a member. It is kept open, so that only the member's end can make it seem free."""
 
-    def __init__(self, descriptor: int) -> None:
-        self.descriptor = descriptor
+    def __init__(self, path: Path) -> None:
+        self.descriptor = _open(path, os.O_RDONLY)
         self.fields: dict[str, Any] = {}
         self.node_ids: list[NodeId] = []
-        self._size = 0
+        self.is_malformed = False
+        """Whether something was skipped. Such a file proves nothing about its member's work."""
+        self._path = path
+        self._size = self._lines = self._malformed = 0
 
     def is_locked(self) -> bool:
         import fcntl
@@ -64,15 +72,42 @@ class _Entry:
 
     def read(self) -> None:
         """Take in the lines that were completed since the last call."""
-        if (new := min(os.fstat(self.descriptor).st_size, SIZE_LIMIT) - self._size) <= 0:
+        size = os.fstat(self.descriptor).st_size
+        if (new := min(size, SIZE_LIMIT) - self._size) <= 0:
             return
-        *lines, _ = os.pread(self.descriptor, new, self._size).split(b"\n")
+        *lines, rest = os.pread(self.descriptor, new, self._size).split(b"\n", LINES_LIMIT - self._lines)
         for line in lines:
             self._size += len(line) + 1
-            with suppress(ValueError, TypeError, AttributeError, RecursionError):  # not a member's file
-                fields = json.loads(line)
-                self.node_ids += map(NodeId.parse, fields.get("node_ids", ()))
-                self.fields |= fields
+            self._lines += 1
+            if not self._take(line):
+                self._malformed += 1
+                self._report(f"line {self._lines} is not the record of a member")
+                if self._malformed >= MALFORMED_LIMIT:
+                    break
+        is_huge = size > SIZE_LIMIT or self._lines >= LINES_LIMIT or len(rest) > SIZE_LIMIT // 16
+        if is_huge or self._malformed >= MALFORMED_LIMIT:
+            self._size = SIZE_LIMIT
+            self._report("it is too large")
+        elif not self._lines:  # a member's file has its first line before it has its name
+            self._report("it has no complete line")
+
+    def _take(self, line: bytes) -> bool:
+        """Take in one line, and return whether it is valid."""
+        try:
+            fields = json.loads(line)
+            node_ids = [NodeId.parse(one) for one in fields.get("node_ids", ())]
+            if "endpoint" in fields:
+                Endpoint.parse(fields["endpoint"])
+        except (EndpointError, ValueError, TypeError, AttributeError, RecursionError):
+            return False
+        self.node_ids += node_ids
+        self.fields |= fields
+        return bool(fields)
+
+    def _report(self, reason: str) -> None:
+        if not self.is_malformed:
+            self.is_malformed = True
+            log.report(logging.WARNING, "a malformed file is skipped", path=str(self._path), reason=reason)
 
     def is_stale(self) -> bool:
         """Return whether the member's heartbeat has stopped. Those of 0.3.0 have none."""
@@ -175,7 +210,7 @@ class _Files:
 
     def _add_entry(self, name: str) -> None:
         try:
-            self._entries[name] = _Entry(_open(self._path / name, os.O_RDONLY))
+            self._entries[name] = _Entry(self._path / name)
         except FileNotFoundError:
             pass
         except PermissionError:  # it may be alive, so it is not deleted
@@ -344,6 +379,8 @@ class Claim(_Files):
 
 
 def _is_provable(entry: _Entry) -> bool:
+    if entry.is_malformed:
+        return False
     fields = entry.fields
     is_here = fields.get("machine") == find_machine()
     return is_here and isinstance(fields.get("format"), int) and fields.get("is_shown", True) is True
