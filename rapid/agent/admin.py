@@ -376,7 +376,9 @@ class _EventStream(StreamingResponse):
     """A response that counts as an open event stream until it ends."""
 
     def __init__(self, admin: Admin, events: AsyncIterator[str]) -> None:
-        super().__init__(events, media_type="text/event-stream", headers={"Cache-Control": "no-store"})
+        # without the second, nginx holds the events back until its buffer is full
+        headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+        super().__init__(events, media_type="text/event-stream", headers=headers)
         self._admin = admin
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

@@ -6,6 +6,7 @@ import argparse
 import http.client
 import json
 import os
+import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -29,6 +30,10 @@ EXIT_STATUS = (
     "Exit status: 0 on success, 1 when the agent rejected the request or failed, 2 for bad arguments, 3 when"
     " no agent answers."
 )
+_ROUTE = (
+    r"/(members|views?|work|locks|schedules(/reset|/delete)?|placement|alerts|why|events|counters|metrics"
+    r"|targets|livez|readyz|update|leave|release-seat|force-new-cluster)$"
+)
 
 Answer = dict[str, Any]
 
@@ -48,15 +53,15 @@ class AgentClient:
         self.at, self._prefix, self._is_secure = at, prefix, is_secure
 
     def check_prefix(self) -> None:
-        """Drop the URL's path if the endpoint is at the root, as for the URL of an agent's ``/members``."""
+        """Require an admin endpoint at the URL. The path may end in a route, such as ``/members``."""
         given = self._prefix
         if not given:
             return
-        for prefix in (given, ""):
+        for prefix in dict.fromkeys((given, re.sub(_ROUTE, "", given))):
             self._prefix = prefix
             with self._response("GET", "/alerts", ANSWER_TIMEOUT) as response:
                 body = response.read()
-                if response.status not in (200, 404) and prefix:
+                if response.status not in (200, 404) and prefix == given:
                     return  # the request itself will show the error
                 if response.status == 200 and body.startswith(b'{"alerts"'):
                     return

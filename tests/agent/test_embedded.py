@@ -13,6 +13,7 @@ from urllib.request import urlopen
 import pytest
 import uvicorn
 from fastapi import FastAPI
+from starlette.routing import Mount
 
 import rapid
 from rapid import Cluster, Settings, blocking
@@ -269,3 +270,16 @@ async def test_bad_arguments_and_a_missing_member_are_named():
     async with mounted(Admin()) as url:
         status, body = await asyncio.to_thread(get, f"{url}/members")
         assert (status, "no member" in body["error"]) == (503, True)
+
+
+async def test_a_command_with_an_unknown_path_acts_on_no_member(command, monkeypatch):
+    monkeypatch.setenv("RAPID_ADMIN_TOKEN", "key")
+    async with AsyncExitStack() as stack:
+        a, b = await join(stack), await join(stack)
+        routes = [Mount("/b", Admin(b, token="key")), Mount("/", root := Admin(a, token="key"))]
+        url = (await stack.enter_async_context(mounted(root, routes=routes))).removesuffix(PREFIX)
+        for path in ("/typo", "/b/typo", "/typo/members"):
+            assert (await command(url + path, "leave"))[0] == 3
+        assert str(a.endpoint) in (await command(f"{url}/members", "members"))[1]
+        assert (await command(f"{url}/b/members", "leave"))[0] == 0
+        assert (a.status.is_ready, b.status.is_ready) == (True, False)

@@ -19,6 +19,8 @@ from rapid.admin import Admin, _Routes
 from rapid.detection.alert import AlertReason, Status
 from rapid.overlay.member import Endpoint, Member
 from rapid.views.view import Evicted, QuorumLost, RejoinDelayed
+from tests.support.ports import free_port
+from tests.support.processes import started
 from tests.support.waiting import until
 
 from .stub import CLUSTER, Stub, at, block, member
@@ -589,3 +591,23 @@ async def test_a_broken_link_and_blocked_work_are_shown() -> None:
         stub.status = replace(stub.status, work_blocked=True, reason="no lock is granted here")
         await text(page, "#state", "Work stopped")
         await contains(page, "#advice", "No lock is granted here")
+
+
+@pytest.mark.skipif(shutil.which("nginx") is None, reason="no nginx here")
+async def test_the_page_follows_the_view_behind_nginx_with_its_defaults(tmp_path) -> None:
+    stub, port = Stub(), free_port()
+    stub.change([member(0)])
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    folders = " ".join(f"{kind}_temp_path {tmp_path / kind};" for kind in kinds)
+    async with stub.serving() as where:
+        (configuration := tmp_path / "nginx.conf").write_text(
+            f"daemon off; master_process off; pid {tmp_path}/pid; events {{}}"
+            f" http {{ access_log off; {folders} server {{ listen 127.0.0.1:{port};"
+            f" location /rapid/ {{ proxy_pass http://{where}/; }} }} }}"
+        )
+        with started("nginx", "-e", "stderr", "-c", str(configuration)):
+            await until((tmp_path / "pid").exists)  # it is written once the port listens
+            async with opened(f"http://127.0.0.1:{port}/rapid/") as page:
+                await count(page, ".tile", 1)
+                stub.change([member(1), member(2)])
+                await count(page, ".tile", 3)
