@@ -143,9 +143,15 @@ class Binder:
         for part in parts:
             for column in loose_columns(part, known):
                 if column.table in query.sources:
-                    self._fail(f"{column.name} is neither in GROUP BY nor in an aggregate", column)
+                    self._fail_ungrouped(select, column)
         if group is not None:
             group.set("expressions", [item.copy() for item in query.group])
+
+    def _fail_ungrouped(self, select: exp.Select, column: exp.Column) -> NoReturn:
+        if self._statement.goal is None and (having := select.args.get("having")) is not None:
+            advice = f"write CHECK instead; a view would need {column.name} in GROUP BY"
+            self._fail(f"HAVING constrains nothing: {advice}", having)
+        self._fail(f"{column.name} is neither in GROUP BY nor in an aggregate", column)
 
     def _view(self, query: Query) -> Relation:
         columns: dict[str, str] = {}

@@ -94,6 +94,7 @@ DECIDED = "SELECT * FROM shards JOIN members ON shards.controllable__member = me
     ("policy", "named"),
     [
         (f"{DECIDED} GROUP BY members.member HAVING count(*) > 2 CHECK count(*) < 4", "HAVING"),
+        (f"{DECIDED} GROUP BY members.member HAVING count(*) < 4", "HAVING"),
         (f"{DECIDED} ORDER BY load CHECK load < 4", "ORDER"),
         (f"{DECIDED} LIMIT 2 CHECK load < 4", "LIMIT"),
         ("SELECT DISTINCT * FROM shards CHECK controllable__member = 'm0'", "DISTINCT"),
