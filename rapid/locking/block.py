@@ -16,6 +16,7 @@ from rapid.locking.body import Body
 from rapid.locking.claims import HeldLock
 from rapid.locking.service import Service
 from rapid.runtime.services.clock import clock
+from rapid.runtime.services.loop_watch import LoopWatch
 from rapid.work.steps import intercept_steps
 from rapid.work.wakeup import Wakeup
 
@@ -51,10 +52,12 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
     async def __aenter__(self) -> Self:
         with self._service.entering() as started:
             await asyncio.wrap_future(started)
+        self._watch = LoopWatch(self._service.services, f"locks {self._service.name!r}")
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> None:
         if self._service.services.is_mine:  # a forked child has nothing to end
+            self._watch.stop()
             ended = self._service.retire()
             if kind is not GeneratorExit:
                 await asyncio.wrap_future(ended)

@@ -30,6 +30,7 @@ from rapid.messaging.ledger import Ledger
 from rapid.messaging.watch import Watch
 from rapid.overlay.member import Endpoint, Member, as_endpoint
 from rapid.runtime.services import services_of
+from rapid.runtime.services.loop_watch import LoopWatch
 from rapid.views.view import Evicted, QuorumLost, ViewChange, ViewGap
 from rapid.work.calls import check_bytes
 
@@ -156,6 +157,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
                 stack.callback(services.calls.serve(f"ask:{self._name}", self._answer))
             stack.callback((changes := self._cluster.changes()).close)
             stack.callback(self._exchange.stop)
+            stack.callback(LoopWatch(services, f"messages {self._name!r}").stop)
             self._served = stack.pop_all()  # all of them or none: a name may be taken
         self._entered = self._open = True
         self._spawn(self._follow(changes))
