@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from math import isfinite
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from rapid.agent.printable import natural
 from rapid.errors import EndpointError
@@ -29,8 +29,17 @@ IN_VIEW = ("healthy", "quorum_lost", "leaving", "merging")
 Report = dict[str, Any]
 """What a member says of itself; see :mod:`rapid.runtime.member_report`."""
 
+
+class _Added(NamedTuple):
+    """The type of a key that members of 0.4.0 do not report, and its value for them."""
+
+    shape: Any
+    default: Any
+
+
 _TEXT, _NUMBER = (str, type(None)), (int, float)
-_LOCK = {"block": str, "name": str, "seconds": _NUMBER, "grantor": _TEXT}
+_SECONDS = _Added((*_NUMBER, type(None)), None)
+_LOCK = {"block": str, "name": str, "seconds": _NUMBER, "grantor": _TEXT, "limit": int, "since": _SECONDS}
 _COUNTS = dict.fromkeys(("items", "owned", "running", "unassigned", "failing"), int)
 _SHAPE: dict[str, Any] = {
     **dict.fromkeys(("endpoint", "node_id", "release", "cluster_name", "state"), str),
@@ -41,12 +50,36 @@ _SHAPE: dict[str, Any] = {
     "uptime": _NUMBER,
     "view_age": (*_NUMBER, type(None)),
     "unreachable": [{"endpoint": str, "seconds": _NUMBER, "reason": str, "calls_in": bool}],
-    "refused_joiners": [{"endpoint": str, "age": _NUMBER, "reason": str, "observer": _TEXT, "source": _TEXT}],
-    "failures": [{"endpoint": str, "age": _NUMBER, "version": int, "reason": _TEXT, "observers": [str]}],
+    "refused_joiners": [
+        {
+            "endpoint": str,
+            "age": _NUMBER,
+            "reason": str,
+            "observer": _TEXT,
+            "source": _TEXT,
+            "seconds": _SECONDS,
+        }
+    ],
+    "failures": [
+        {
+            "endpoint": str,
+            "age": _NUMBER,
+            "version": int,
+            "reason": _TEXT,
+            "observers": [str],
+            "planned": _Added((bool, type(None)), False),
+        }
+    ],
     "evictions": [{"age": _NUMBER, "reason": str}],
     "work": [{"kind": str, "name": str, "hung": bool, **_COUNTS}],
     "locks_held": [_LOCK],
     "locks_awaited": [_LOCK],
+    "durable": _Added((bool, type(None)), None),
+    **dict.fromkeys(("witness", "warming_up"), _Added(bool, False)),
+    **dict.fromkeys(("sick", "certificates_rejected"), _Added(_TEXT, None)),
+    **{key: _Added([str], []) for key in ("secret_warnings", "health_check_differs")},
+    "tls_mismatches": _Added([{"endpoint": str, "reason": str}], []),
+    "departures": _Added([{"endpoint": str, "age": _NUMBER}], []),
 }
 """The keys that this release reads, with their types. A report may have more."""
 
@@ -82,36 +115,52 @@ async def ask_member(
 
 
 def _fits(value: object, shape: Any) -> bool:
+    """Return whether a value has a shape, and fill in the keys that an older member lacks."""
     if isinstance(shape, dict):
         return isinstance(value, dict) and all(
-            key in value and _fits(value[key], shape[key]) for key in shape
+            _fits(value.setdefault(key, kind.default), kind.shape)
+            if isinstance(kind, _Added)
+            else key in value and _fits(value[key], kind)
+            for key, kind in shape.items()
         )
     if isinstance(shape, list):
         return isinstance(value, list) and all(_fits(each, shape[0]) for each in value)
     return isinstance(value, shape) and (not isinstance(value, int | float) or isfinite(value))
 
 
-async def inquire(transport: Transport, given: Iterable[Endpoint], seconds: float) -> list[Answer]:
+async def inquire(
+    transport: Transport, given: Iterable[Endpoint], seconds: float, *, earlier: Sequence[Answer] = ()
+) -> list[Answer]:
     """Ask these addresses and all that their reports lead to, each within ``seconds``.
 
     Besides the views, it follows seeds, other clusters and failed members: a second cluster or an evicted
     member is in no view of the first. Those are only in the result if they answer with the same cluster name.
     So is a seed whose TLS differs: a replica with the wrong secret shows nowhere else.
+
+    To ask again, pass the ``earlier`` answers. A process that has answered and then left is not missed.
     """
-    inquiry = _Inquiry(transport, seconds)
+    inquiry = _Inquiry(transport, seconds, {one.report["cluster_name"] for one in earlier if one.report})
     async with inquiry.tasks:
         for endpoint in given:
             inquiry.add(endpoint, members=True).is_given = True
+        again = [
+            (one, inquiry.add(Endpoint.parse(one.address), members=one.is_given))
+            for one in earlier
+            if one.report or one.is_given
+        ]
+    has_reports = any(answer.report for answer in inquiry.answers.values())
+    for before, answer in again:
+        answer.is_given = not has_reports or (before.is_given and bool(answer.report or not before.report))
     return _select(list(inquiry.answers.values()))
 
 
 class _Inquiry:
-    def __init__(self, transport: Transport, seconds: float) -> None:
+    def __init__(self, transport: Transport, seconds: float, names: set[str]) -> None:
         self.answers: dict[Endpoint, Answer] = {}
         self.tasks = asyncio.TaskGroup()
         self._transport, self._seconds = transport, seconds
         self._slots = asyncio.Semaphore(min(AT_ONCE, capacity().outbound))
-        self._names: set[str] = set()
+        self._names = names
         self._listed: set[tuple[str | None, bool]] = set()
         """The views whose members are known. With every answer, their list would grow with the square."""
 
@@ -144,7 +193,7 @@ class _Inquiry:
         answer.report = report
         self._follow(report.pop("members"), are_members=report["state"] in IN_VIEW)
         # the addresses of refused joiners are not followed, because any stranger can choose them
-        failed = [failure["endpoint"] for failure in report["failures"]]
+        failed = [failure["endpoint"] for failure in (*report["failures"], *report["tls_mismatches"])]
         leads = [report["endpoint"], *report["seats"], *report["seeds"], *report["other_clusters"], *failed]
         self._follow(leads, are_members=False)
 

@@ -11,14 +11,15 @@ import textwrap
 import time
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from contextlib import closing
+from typing import TYPE_CHECKING, Any, cast
 
 from rapid import __version__
 from rapid.agent.printable import printable
 from rapid.agent.sources import configured
 from rapid.agent.table import BOLD, styled, table
 from rapid.errors import EndpointError, RapidError, SettingsError
-from rapid.overlay.member import Endpoint, as_endpoint
+from rapid.overlay.member import Endpoint
 from rapid.parsing import parse_address, parse_duration, split_list
 
 if TYPE_CHECKING:
@@ -58,6 +59,12 @@ def configure(parser: argparse.ArgumentParser) -> None:
         help="ask the members that have registered in this directory, whatever their ports",
     )
     parser.add_argument(
+        "--cluster-name",
+        default=argparse.SUPPRESS,
+        metavar="NAME",
+        help="the one service to ask among those of the directory (RAPID_CLUSTER_NAME); by default all",
+    )
+    parser.add_argument(
         "--json", action="store_true", help="print all that the members say, as for a bug report"
     )
     parser.add_argument(
@@ -68,7 +75,14 @@ def configure(parser: argparse.ArgumentParser) -> None:
         type=_seconds,
         default=30.0,
         metavar="SECONDS",
-        help="the age from which a lock that others wait for is a problem (30)",
+        help="the time for which a lock that others wait for may stay with one holder (30)",
+    )
+    parser.add_argument(
+        "--patience",
+        type=_seconds,
+        default=10.0,
+        metavar="SECONDS",
+        help="the wait for a state that also occurs in joins, leaves and restarts to pass (10)",
     )
     for name, (metavar, text) in _TLS_OPTIONS.items():
         parser.add_argument(
@@ -89,51 +103,56 @@ def _seconds(text: str) -> float:
 
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
-    from rapid.agent.diagnosis import diagnose
-
     try:
         given = [parse_address(item) for text in args.members for item in split_list(text) or [text]]
         if any(endpoint.port == 0 for endpoint in given):
             raise EndpointError("invalid port 0: give the port that the member has chosen")
         options = {
-            name: value for name, value in vars(args).items() if name in (*_TLS_OPTIONS, "seed_directory")
+            name: value
+            for name, value in vars(args).items()
+            if name in (*_TLS_OPTIONS, "seed_directory", "cluster_name")
         }
         config = configured(options, args.config)
-        if config.seed_directory and (not given or "seed_directory" in options):
-            given += _read_directory(config.seed_directory)
+        directory = config.seed_directory if not given or "seed_directory" in options else None
+        if directory:
+            name = config.cluster_name if config.cluster_name or "cluster_name" in options else None
+            given += _read_directory(directory, name)
+        elif "cluster_name" in options:
+            raise SettingsError("cluster_name", "it selects a service in --seed-directory; give that too")
         elif not given:
             raise EndpointError("no member to ask: give its HOST:PORT, or --seed-directory")
         if not given:
+            named = f" of {config.cluster_name!r}" * bool(config.cluster_name)
             print(
-                f"rapid status: no living member has registered in {printable(config.seed_directory)}",
+                f"rapid status: no living member{named} has registered in {printable(directory)}",
                 file=sys.stderr,
             )
             return 3
-        answers = asyncio.run(_inquire(given, config.tls(), args.timeout))
+        answers, findings = asyncio.run(_examine(given, config.tls(), args, several_services=bool(directory)))
     except RapidError as problem:
         print(f"rapid status: {printable(problem)}", file=sys.stderr)
         return 2
-    findings = diagnose(answers, args.stuck_after)
     print(json.dumps(as_json(answers, findings)) if args.json else as_text(answers, findings))
     if not any(answer.report for answer in answers):
         return 3
     return int(any(finding.is_problem for finding in findings))
 
 
-def _read_directory(path: str) -> list[Endpoint]:
+def _read_directory(path: str, cluster_name: str | None) -> list[Endpoint]:
     from rapid.discovery import directory
-
-    async def read() -> list[Endpoint]:
-        return [as_endpoint(seed) for seed in await directory(path)()]
+    from rapid.runtime.seeds import Directory
 
     try:
-        return asyncio.run(read())
+        with closing(cast(Directory, directory(path)).open(cluster_name)) as reader:
+            return asyncio.run(reader())
     except OSError as problem:
         raise SettingsError("seed_directory", f"cannot read {path}: {problem.strerror}") from None
 
 
-async def _inquire(given: Sequence[Endpoint], tls: TLS | None, seconds: float) -> list[Answer]:
-    from rapid.agent.inquiry import inquire
+async def _examine(
+    given: Sequence[Endpoint], tls: TLS | None, args: argparse.Namespace, *, several_services: bool
+) -> tuple[list[Answer], list[Finding]]:
+    from rapid.agent.diagnosis import examine
     from rapid.settings import Settings
     from rapid.transport.transport import Transport
 
@@ -141,7 +160,14 @@ async def _inquire(given: Sequence[Endpoint], tls: TLS | None, seconds: float) -
     transport = Transport(Settings.lan(), lambda *_: None, lambda *_: None, Counter(), tls)
     transport.load_credentials()
     try:
-        return await inquire(transport, given, seconds)
+        return await examine(
+            transport,
+            given,
+            args.timeout,
+            stuck_after=args.stuck_after,
+            patience=args.patience,
+            several_services=several_services,
+        )
     finally:
         await transport.close()
 
@@ -153,8 +179,14 @@ def as_json(answers: Sequence[Answer], findings: Sequence[Finding]) -> dict[str,
         "release": __version__,
         "healthy": any(one.report for one in answers) and not any(one.is_problem for one in findings),
         "findings": [
-            {"code": code, "problem": is_problem, "text": text, "remedy": remedy}
-            for code, is_problem, text, remedy in findings
+            {
+                "code": one.code,
+                "problem": one.is_problem,
+                "text": one.text,
+                "remedy": one.remedy,
+                "suspects": list(one.suspects),
+            }
+            for one in findings
         ],
         "members": [
             {"address": one.address, "failure": one.failure, "error": one.error, "status": one.report}
@@ -171,8 +203,10 @@ def as_text(answers: Sequence[Answer], findings: Sequence[Finding]) -> str:
         lines += _wrap("PROBLEM" if finding.is_problem else "note", finding.text)
         if finding.remedy:
             lines += _wrap("  to do", finding.remedy)
-    reports = [answer.report for answer in answers if answer.report is not None]
-    if reports and not any(finding.is_problem for finding in findings):
+    services: dict[str, list[Report]] = {}
+    for report in (answer.report for answer in answers if answer.report and answer.report["version"]):
+        services.setdefault(report["cluster_name"], []).append(report)
+    for reports in () if any(finding.is_problem for finding in findings) else services.values():
         newest = max(reports, key=lambda report: report["version"] or 0)
         name = f" ({newest['cluster_name']!r})" if newest["cluster_name"] else ""
         lines += _wrap(

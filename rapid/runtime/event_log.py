@@ -169,10 +169,23 @@ class Lifecycle:
         for peer in regained:
             log.info("a member is no longer unreachable", local=self._local, peer=str(peer))
 
-    def work_blocked(self, reason: str | None) -> None:
+    def tls_differs(self, peer: Endpoint, reason: str) -> None:
+        """Report a running process with which no handshake succeeds."""
+        log.report(
+            logging.WARNING,
+            "the secret or TLS of a peer differs",
+            local=self._local,
+            peer=str(peer),
+            reason=reason,
+            consequence="the two cannot be in one cluster, and each may run the same exclusive work",
+        )
+
+    def work_blocked(self, reason: str | None, *, is_expected: bool = False) -> None:
         """Report why the work of a healthy member cannot be served. With None, that is over."""
         if reason is None:
             log.info("this member's work is no longer blocked", local=self._local)
+        elif is_expected:
+            log.warning("this member's work is blocked", local=self._local, reason=reason)
         else:
             log.report(logging.WARNING, "this member's work is blocked", local=self._local, reason=reason)
 
@@ -200,17 +213,8 @@ class Lifecycle:
                     local=self._local,
                     reason=explain_join(reason, seed_errors),
                 )
-            case Evicted(cluster_id, version, rejoining):
-                self._is_member = False
-                log.report(
-                    logging.WARNING,
-                    "evicted",
-                    local=self._local,
-                    cluster_id=cluster_id,
-                    version=version,
-                    rejoining=rejoining,
-                    reason=cause,
-                )
+            case Evicted():
+                self._evicted(event, cause)
             case QuorumLost() if cause and not self._has_reported_quorum:
                 self.still_without_quorum(cause)
             case QuorumLost(version):
@@ -244,6 +248,28 @@ class Lifecycle:
         else:
             log.debug("closed", local=self._local)
         self._is_member = False
+
+    def _evicted(self, event: Evicted, cause: str) -> None:
+        self._is_member = False
+        if cause:
+            log.report(
+                logging.WARNING,
+                "evicted",
+                local=self._local,
+                cluster_id=event.cluster_id,
+                version=event.version,
+                rejoining=event.rejoining,
+                reason=cause,
+            )
+        else:  # as after each restart with a state file
+            log.warning(
+                "evicted",
+                local=self._local,
+                cluster_id=event.cluster_id,
+                version=event.version,
+                rejoining=event.rejoining,
+                reason="it was removed while it was stopped",
+            )
 
     def _surroundings(self, event: OtherClusterFound | MergeFailed | Outranked | NetworkQuality) -> None:
         match event:

@@ -73,6 +73,7 @@ class Feed:
         self.degraded: bool = False
         self.seats: tuple[Endpoint, ...] = ()
         self.unreachable: tuple[Endpoint, ...] = ()
+        self.tls_warnings: tuple[str, ...] = ()
         self.blocked: str | None = None
         """Why the work of a healthy member cannot be served."""
         self.delay: str | None = None
@@ -145,9 +146,13 @@ class Feed:
 
     def _add_problems(self, found: MemberStatus) -> MemberStatus:
         """Add the problems that no change reports. The first one that applies gives the reason."""
-        if self.degraded or self.seats or self.unreachable:
+        if self.degraded or self.seats or self.unreachable or self.tls_warnings:
             found = replace(
-                found, network_degraded=self.degraded, seats=self.seats, unreachable=self.unreachable
+                found,
+                network_degraded=self.degraded,
+                seats=self.seats,
+                unreachable=self.unreachable,
+                tls_warnings=self.tls_warnings,
             )
         if self.delay and found.state in (MemberState.JOINING, MemberState.EVICTED):
             found = replace(found, reason=found.reason or self.delay)

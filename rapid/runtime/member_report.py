@@ -7,6 +7,7 @@ from dataclasses import asdict
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any
 
+from rapid.overlay.member import Member, is_durable
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.survey import find_grantor, lock_blocks
 from rapid.transport.status_service import ANSWER_LIMIT
@@ -14,6 +15,7 @@ from rapid.views.status import MemberState
 
 if TYPE_CHECKING:
     from rapid.runtime.self_check import SelfCheck
+    from rapid.views.removals import Removed
     from rapid.views.view import View
 
 ROWS = 50
@@ -47,7 +49,7 @@ def encode_report(check: SelfCheck, with_members: bool) -> bytes:
 
 def _describe_state(check: SelfCheck) -> Row:
     status, node, now = check.feed.status, check.node, clock()
-    view, reason = status.view, status.reason
+    view, reason, credentials = status.view, status.reason, check.driver.transport.credentials
     if status.state is MemberState.JOINING:
         reason = check.join_problem() or "it listens, and has not begun to join"
     elif status.state is MemberState.EVICTED:
@@ -74,6 +76,13 @@ def _describe_state(check: SelfCheck) -> Row:
         "outranked_by": status.outranked_by,
         "missing_voters": _as_texts(status.missing_voters),
         "seats": _as_texts(status.seats),
+        "sick": status.sick,
+        "health_check_differs": _as_texts(status.health_check_differs),
+        "warming_up": check.is_warming_up,
+        "durable": check.options.state is not None,
+        "witness": check.options.witness_wait is not None,
+        "secret_warnings": credentials.doubts if credentials else (),
+        "certificates_rejected": credentials and credentials.rejection,
         "admin": check.feed.admin_url,
         "settings": {name: str(value) for name, value in asdict(check.options.settings).items()},
         "counters": dict(check.driver.counts()),
@@ -102,10 +111,17 @@ def _list_details(check: SelfCheck) -> dict[str, list[Any]]:
             }
             for peer, outage in check.unreachable.items()
         ],
+        "tls_mismatches": [{"endpoint": str(peer), "reason": why} for peer, why in check.mismatches.items()],
+        "departures": [
+            {"endpoint": str(one.removal.endpoint), "age": round(now - one.at, 1)}
+            for one in reversed(feed.journal.removals)
+            if now - one.at < RECENT and (one.removal.left or one.removal.node_id in check.planned_stops)
+        ],
         "refused_joiners": [
             {
                 "endpoint": str(joiner),
                 "age": round(loop_now - refusal.at, 1),
+                "seconds": round(refusal.at - refusal.first, 1),
                 "times": refusal.times,
                 "reason": refusal.reason,
                 "observer": refusal.observer and str(refusal.observer),
@@ -120,6 +136,7 @@ def _list_details(check: SelfCheck) -> dict[str, list[Any]]:
                 "version": one.version,
                 "reason": one.removal.reason,
                 "observers": sorted({str(heard.alert.observer) for heard in one.reports})[:OBSERVERS],
+                "planned": _was_planned(check, one),
             }
             for one in reversed(feed.journal.removals)
             if now - one.at < RECENT and one.skipped is None and not one.removal.left
@@ -137,17 +154,27 @@ def _list_details(check: SelfCheck) -> dict[str, list[Any]]:
     }
 
 
+def _was_planned(check: SelfCheck, removed: Removed) -> bool | None:
+    """Return whether a removed member was stopped in good order; None if this one would not have heard."""
+    removal, me = removed.removal, check.driver.transport.me
+    if removal.node_id in check.planned_stops:
+        return True
+    has_observed = any(heard.alert.observer == me for heard in removed.reports)
+    return None if is_durable(Member(removal.endpoint, removal.node_id)) and not has_observed else False
+
+
 def _list_locks(check: SelfCheck, view: View | None) -> dict[str, list[Row]]:
     """Return the oldest grants and the oldest requests, among which a stuck lock is."""
     held: list[Row] = []
     awaited: list[Row] = []
     for block in lock_blocks(check.lease.work):
+        uptime = clock() - check.started_at
         grantor, locks = view and find_grantor(view, block.name), block.list_locks()
         for rows, is_held in ((held, True), (awaited, False)):
             chosen = (lock for lock in locks if (lock.token is not None) is is_held)
             for lock in nlargest(ROWS + 1, chosen, key=lambda lock: lock.seconds):
                 row = {"seconds": round(lock.seconds, 1), "grantor": grantor and str(grantor)}
-                rows.append(asdict(lock) | row)
+                rows.append(asdict(lock) | row | {"since": round(uptime - lock.seconds, 1)})
     return {
         name: sorted(rows, key=lambda row: -row["seconds"])
         for name, rows in (("locks_held", held), ("locks_awaited", awaited))

@@ -7,6 +7,7 @@ from math import ceil, inf
 from typing import TYPE_CHECKING
 
 from rapid.log import log
+from rapid.overlay.bounded import BoundedDict
 from rapid.protocol.outputs import (
     Event,
     Evicted,
@@ -19,12 +20,14 @@ from rapid.protocol.outputs import (
 )
 from rapid.protocol.recovery.listing import wait_for_lag
 from rapid.runtime import causes
+from rapid.runtime.journal import REMOVALS
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.survey import find_grantor, lock_blocks
 from rapid.views.removals import main_reason
 from rapid.views.status import MemberState
 
 if TYPE_CHECKING:
+    from rapid.overlay.cut import Cut
     from rapid.overlay.member import Endpoint, NodeId
     from rapid.protocol.node import Node
     from rapid.runtime.driver import Driver
@@ -44,6 +47,9 @@ PAUSE = 2
 """Probe intervals by which a check must be late to show that the process did not run."""
 PAUSE_KEPT = 30
 """Probe intervals for which a pause or an outage counts as the cause of an eviction."""
+WARM_UP = 2.5
+"""Waits of the witness after a start, in which work may wait for it: one for this member's own listing,
+and one until its predecessors are dropped."""
 NAMED = 20
 """The most unreachable members in the status."""
 
@@ -60,6 +66,12 @@ class SelfCheck:
         self.feed, self.options, self.driver, self.lease = feed, options, driver, lease
         self.node: Node
         self.unreachable: dict[Endpoint, Outage] = {}
+        self.mismatches: dict[Endpoint, str] = {}
+        """The peers whose secret or TLS differs, each with the error."""
+        self.planned_stops: BoundedDict[NodeId, None] = BoundedDict(REMOVALS)
+        """The removed members that had announced their stop."""
+        self.is_warming_up = False
+        """Whether work waits for the witness, and no longer than in any new cluster."""
         self.other_cluster: tuple[float, OtherClusterFound] | None = None
         """The last other cluster that was found, and when."""
         self.started_at = self.installed_at = 0.0
@@ -76,14 +88,17 @@ class SelfCheck:
         self._renewed_at = -inf
         self._lag = 0
         self._logged_obstacle: str | None = None
+        self._restored_id: NodeId | None = None
         self._node_id: NodeId | None = None
         """The member's id in its last view. The node has another one by the time it reports an eviction."""
 
     def start(self, node: Node) -> None:
         """Begin to check. The port is bound."""
         self.node = node
+        self._restored_id = self.driver.restored.member.node_id if self.driver.restored else None
         self.started_at = self._checked_at = clock()
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
+        self._check_tls()
 
     def await_join(self) -> None:
         """Begin the wait after which the member says why it has not joined."""
@@ -106,9 +121,8 @@ class SelfCheck:
                     self._check_work()
             case Installed(configuration, cut):
                 self.installed_at, self._node_id, self.feed.delay = clock(), self.node.node_id, None
-                for joiner in cut.joined if cut is not None else ():
-                    self.driver.transport.outages.reached(joiner.endpoint)  # its predecessor had failed
-                    self.driver.transport.refusals.admitted(joiner.endpoint)
+                if cut is not None:
+                    self._follow_cut(cut)
                 if self.unreachable:
                     self._set_unreachable(
                         {at: it for at, it in self.unreachable.items() if at in configuration}
@@ -122,11 +136,27 @@ class SelfCheck:
                 return self._explain_lost_quorum()
             case JoinDelayed(rejoining=False):
                 self.feed.delay = self.join_problem()
+            case Evicted(rejoining=True) if self._is_restart():
+                self.feed.delay = "it was removed while it was stopped"
             case Evicted():
                 self.feed.delay = cause = self._explain_eviction()
                 self.feed.journal.evictions.append((clock(), cause))
                 return cause
         return ""
+
+    def _follow_cut(self, cut: Cut) -> None:
+        transport = self.driver.transport
+        for removal in cut.removed:
+            if transport.outages.take_stop(removal.endpoint):
+                self.planned_stops[removal.node_id] = None
+        for joiner in cut.joined:
+            transport.outages.reached(joiner.endpoint)  # its predecessor had failed
+            transport.refusals.admitted(joiner.endpoint)
+
+    def _is_restart(self) -> bool:
+        """Return whether an eviction concerns the process that has left the state file behind."""
+        is_new = not self.feed.confirmed or clock() - self.started_at < PAUSE * self._interval
+        return is_new and self._restored_id is not None and self._node_id in (None, self._restored_id)
 
     def join_problem(self) -> str | None:
         """Return why the member is not admitted now, or None if it is not trying."""
@@ -180,6 +210,18 @@ class SelfCheck:
         found = {at: it for at, it in outages.items() if it.last - it.first >= limit}
         if found or self.unreachable:
             self._set_unreachable(found)
+        self._check_tls()
+
+    def _check_tls(self) -> None:
+        transport = self.driver.transport
+        found = {peer: one.reason for peer, one in sorted(transport.outages.mismatches().items())[:NAMED]}
+        for peer in found:
+            if peer not in self.mismatches:
+                self._lifecycle.tls_differs(peer, found[peer])
+        self.mismatches, warnings = found, [f"{peer}: {reason}" for peer, reason in found.items()]
+        if (credentials := transport.credentials) is not None:
+            warnings += filter(None, [credentials.rejection, *credentials.doubts])
+        self.feed.tls_warnings = tuple(warnings)
 
     def _set_unreachable(self, found: dict[Endpoint, Outage]) -> None:
         before, self.unreachable = self.unreachable, dict(sorted(found.items())[:NAMED])
@@ -193,15 +235,17 @@ class SelfCheck:
         return {at: outage for at, outage in outages.items() if view is not None and at in view}
 
     def _check_work(self) -> None:
+        was_warming_up, self.is_warming_up = self.is_warming_up, False
         if self.lease.is_wanted and self.feed.status.state is MemberState.HEALTHY:
             self._could_work_since = min(self._could_work_since, clock())
             obstacle = self._find_obstacle()
         else:  # the state says why the member is not ready
             self._could_work_since, obstacle = inf, None
+        is_overdue = was_warming_up and not self.is_warming_up
         # an outranked cluster has a line of its own in the log
-        if self._is_news(obstacle) and self.feed.outranked.rival is None:
+        if (self._is_news(obstacle) or is_overdue) and self.feed.outranked.rival is None:
             self._logged_obstacle = obstacle
-            self._lifecycle.work_blocked(obstacle)
+            self._lifecycle.work_blocked(obstacle, is_expected=self.is_warming_up)
         self.feed.blocked = obstacle
 
     def _is_news(self, obstacle: str | None) -> bool:
@@ -218,6 +262,8 @@ class SelfCheck:
         now, view = clock(), self.feed.view
         if (obstacle := self.node.witness_obstacle(now)) is not None:
             self._could_work_since = now
+            is_young = now - self.started_at < WARM_UP * (self.options.witness_wait or 0.0)
+            self.is_warming_up = is_young and self._renewed_at == -inf
             return f"no exclusive work runs here, because {obstacle}"
         since = max(self._could_work_since, self._pause[0])
         limit = BLOCKED_AFTER * self.lease.durations.longest

@@ -110,6 +110,8 @@ class Refusal(NamedTuple):
     """The member that could not verify the joiner; None for a joiner that does not fit the cluster."""
     source: str | None
     """The IP address from which the joiner has connected to this member, if it has."""
+    first: float
+    """When the joiner was first refused."""
 
 
 class Refusals:
@@ -146,7 +148,8 @@ class Refusals:
     ) -> None:
         now, before = self._clock(), self._refusals.get(joiner)
         source = source or (before.source if before else None)
-        self._refusals[joiner] = Refusal(now, before.times + 1 if before else 1, reason, observer, source)
+        times, first = (before.times + 1, before.first) if before else (1, now)
+        self._refusals[joiner] = Refusal(now, times, reason, observer, source, first)
         if now >= self._period_ends:
             self._period_ends, self._logged = now + LOG_PERIOD, set()
         if joiner not in self._logged and len(self._logged) < LOG_LINES:

@@ -1,0 +1,1 @@
+"""Runs ``rapid status`` in random worlds, and follows its remedies."""

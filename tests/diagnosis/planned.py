@@ -1,0 +1,97 @@
+"""Lifecycles with planned steps only. At no moment may there be a finding, or a printed line."""
+
+import asyncio
+import tempfile
+from dataclasses import replace
+from pathlib import Path
+from random import Random
+
+import rapid
+from rapid.testing import VirtualNetwork
+from tests.diagnosis.operator import Operator, printed_lines
+from tests.diagnosis.service import Service, Verdict
+from tests.lifecycles import events
+from tests.lifecycles.deployment import Deployment
+from tests.worlds.bodies import sleeps
+from tests.worlds.plan import draw_plan
+from tests.worlds.run import MEMORY
+from tests.worlds.story import Story
+from tests.worlds.world import World
+
+PAUSE = 3.0
+"""The most seconds between two runs of the command."""
+
+
+async def deploy(network, watch):
+    """A Deployment of tests/lifecycles, with or without a witness."""
+    random = network.random
+    service = Deployment(network, witness=random.random() < 0.5, handles_sigterm=random.random() < 0.5)
+    watch(lambda: [pod.address for pod in service.pods if pod.is_running])
+    service.scale(random.randint(2, 4))
+    await service.settle()
+    choices = {events.roll_out: 4, events.drain: 3, events.recreate: 2, events.autoscale: 1}
+    await random.choices(list(choices), list(choices.values()))[0](service)
+    await service.settle()
+
+
+async def change(network, watch):
+    """The planned episodes of tests/worlds. Its bodies that resist a cancellation are faults."""
+    plan = draw_plan(network.random)
+    works = tuple(replace(work, body=sleeps, size=0) for work in plan.works)
+    with tempfile.TemporaryDirectory(dir=MEMORY) as folder:
+        world = World(network, replace(plan, works=works, lease=network.settings.lease), Path(folder))
+        watch(lambda: [host for host, one in world.replicas.items() if one.cluster and not one.is_leaving])
+        steps = ["re_enter", "update", "replace", "resize", "two_changes", "hand_to_a_newcomer"]
+        await Story(world).tell(network.random.sample(steps, 2))
+
+
+async def restart(network, watch):
+    """Rolling restarts at fixed addresses beside a busy lock, as in a rotation of the secret."""
+    random = network.random
+    service = await Service(network, random.randint(3, 4), durable=random.random() < 0.7).start(busy)
+    running = list(service.addresses)
+    watch(lambda: running)
+    for address in random.sample(running, 2) * 2:
+        running.remove(address)
+        await network.stop(address)
+        await asyncio.sleep(random.choice([0, random.uniform(0, 1), random.uniform(0, 5)]))
+        await network.restart(address)
+        running.append(address)
+        await service.settle()
+
+
+async def busy(cluster):
+    async with rapid.locks(cluster) as locks:
+        while True:
+            try:
+                async with locks.hold("ledger"):
+                    await asyncio.sleep(0.7)
+            except rapid.LeaseLost:
+                continue
+
+
+def run_seed(seed, baseline=None, network=None):
+    story, moments = (deploy, change, restart)[seed % 3], Random(seed)
+    verdict = Verdict(story.__name__)
+
+    async def main(network):
+        operator, ended, tasks = Operator(network), asyncio.Event(), []
+
+        async def monitor(list_running):
+            while not ended.is_set():
+                await asyncio.sleep(moments.uniform(0, PAUSE))
+                if running := list_running():
+                    await verdict.add(operator, moments.choice(running), baseline, judge)
+
+        await story(network, lambda running: tasks.append(asyncio.create_task(monitor(running))))
+        ended.set()
+        await tasks[0]
+        verdict.printed = list(lines)
+
+    def judge(answers, findings):
+        # while all replicas are recreated, nobody answers, and the command rightly says so
+        return [f"{one.code}: {one.text}" for one in findings if any(answer.report for answer in answers)]
+
+    with printed_lines() as lines:
+        (network or VirtualNetwork(seed=seed, shrink=False)).run(main)
+    return verdict
