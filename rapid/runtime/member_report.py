@@ -78,7 +78,7 @@ def _describe_state(check: SelfCheck) -> Row:
         "seats": _as_texts(status.seats),
         "sick": status.sick,
         "health_check_differs": _as_texts(status.health_check_differs),
-        "warming_up": check.is_warming_up,
+        "warming_up": check.lease.is_warming_up,
         "durable": check.options.state is not None,
         "witness": check.options.witness_wait is not None,
         "secret_warnings": credentials.doubts if credentials else (),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from math import ceil, inf
 from typing import TYPE_CHECKING
 
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
 
 JOIN_PATIENCE = 5.0
 """Seconds after which a member that has not joined says why."""
+_IN_PROGRESS = r"seed \S+ is not in a cluster yet|cluster \w+ has not admitted this process yet$"
+"""The reasons that a joiner also has when many processes start together."""
 UNREACHABLE_AFTER = 8
 """Probe intervals for which connections to a member must fail. A member that has failed is removed sooner."""
 BLOCKED_AFTER = 10
@@ -70,8 +73,6 @@ class SelfCheck:
         """The peers whose secret or TLS differs, each with the error."""
         self.planned_stops: BoundedDict[NodeId, None] = BoundedDict(REMOVALS)
         """The removed members that had announced their stop."""
-        self.is_warming_up = False
-        """Whether work waits for the witness, and no longer than in any new cluster."""
         self.other_cluster: tuple[float, OtherClusterFound] | None = None
         """The last other cluster that was found, and when."""
         self.started_at = self.installed_at = 0.0
@@ -88,14 +89,15 @@ class SelfCheck:
         self._renewed_at = -inf
         self._lag = 0
         self._logged_obstacle: str | None = None
-        self._restored_id: NodeId | None = None
+        self._has_resumed = False
+        """Whether the member is still the one of its state file."""
         self._node_id: NodeId | None = None
         """The member's id in its last view. The node has another one by the time it reports an eviction."""
 
     def start(self, node: Node) -> None:
         """Begin to check. The port is bound."""
         self.node = node
-        self._restored_id = self.driver.restored.member.node_id if self.driver.restored else None
+        self._has_resumed = self.driver.restored is not None
         self.started_at = self._checked_at = clock()
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
         self._check_tls()
@@ -137,7 +139,7 @@ class SelfCheck:
             case JoinDelayed(rejoining=False):
                 self.feed.delay = self.join_problem()
             case Evicted(rejoining=True) if self._is_restart():
-                self.feed.delay = "it was removed while it was stopped"
+                self.feed.delay, self._has_resumed = "it was removed while it was stopped", False
             case Evicted():
                 self.feed.delay = cause = self._explain_eviction()
                 self.feed.journal.evictions.append((clock(), cause))
@@ -156,7 +158,7 @@ class SelfCheck:
     def _is_restart(self) -> bool:
         """Return whether an eviction concerns the process that has left the state file behind."""
         is_new = not self.feed.confirmed or clock() - self.started_at < PAUSE * self._interval
-        return is_new and self._restored_id is not None and self._node_id in (None, self._restored_id)
+        return is_new and self._has_resumed
 
     def join_problem(self) -> str | None:
         """Return why the member is not admitted now, or None if it is not trying."""
@@ -200,7 +202,8 @@ class SelfCheck:
             self._lifecycle.still_without_quorum(self._explain_lost_quorum())
         elif not self.feed.journal.evictions and (problem := self.join_problem()) is not None:
             self.feed.delay = problem
-            self._lifecycle.still_joining(JOIN_PATIENCE, problem)
+            if not re.match(_IN_PROGRESS, problem):  # the node warns of that after `join_warning`
+                self._lifecycle.still_joining(JOIN_PATIENCE, problem)
 
     def check_peers(self) -> None:
         """Update the members that cannot be reached."""
@@ -235,17 +238,17 @@ class SelfCheck:
         return {at: outage for at, outage in outages.items() if view is not None and at in view}
 
     def _check_work(self) -> None:
-        was_warming_up, self.is_warming_up = self.is_warming_up, False
+        was_warming_up, self.lease.is_warming_up = self.lease.is_warming_up, False
         if self.lease.is_wanted and self.feed.status.state is MemberState.HEALTHY:
             self._could_work_since = min(self._could_work_since, clock())
             obstacle = self._find_obstacle()
         else:  # the state says why the member is not ready
             self._could_work_since, obstacle = inf, None
-        is_overdue = was_warming_up and not self.is_warming_up
+        is_overdue = was_warming_up and not self.lease.is_warming_up
         # an outranked cluster has a line of its own in the log
         if (self._is_news(obstacle) or is_overdue) and self.feed.outranked.rival is None:
             self._logged_obstacle = obstacle
-            self._lifecycle.work_blocked(obstacle, is_expected=self.is_warming_up)
+            self._lifecycle.work_blocked(obstacle, is_expected=self.lease.is_warming_up)
         self.feed.blocked = obstacle
 
     def _is_news(self, obstacle: str | None) -> bool:
@@ -263,7 +266,7 @@ class SelfCheck:
         if (obstacle := self.node.witness_obstacle(now)) is not None:
             self._could_work_since = now
             is_young = now - self.started_at < WARM_UP * (self.options.witness_wait or 0.0)
-            self.is_warming_up = is_young and self._renewed_at == -inf
+            self.lease.is_warming_up = is_young and self._renewed_at == -inf
             return f"no exclusive work runs here, because {obstacle}"
         since = max(self._could_work_since, self._pause[0])
         limit = BLOCKED_AFTER * self.lease.durations.longest

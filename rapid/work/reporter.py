@@ -257,7 +257,8 @@ class Reporter:
         """Warn once of each problem that lasts."""
         block = self._block
         grace = LEASE_GRACE + embargo_time(block.services.settings) / CHECK_INTERVAL
-        if self._lasts("lease", bool(block.owned) and not block.has_lease and not block.paused, grace):
+        is_expected = block.paused or block.services.lease.is_warming_up
+        if self._lasts("lease", bool(block.owned) and not block.has_lease and not is_expected, grace):
             reason = block.services.explain(
                 "this member has no lease",
                 "no majority answers, another cluster outranks this one, or members of an older release have "

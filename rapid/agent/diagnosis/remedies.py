@@ -38,7 +38,10 @@ def advise_new_cluster(survivors: Sequence[Report]) -> str:
     if not founder["votes"]:
         restart += f"; let {founder['endpoint']} vote"
     command = advise_command(voters_first, "force-new-cluster")
-    force = command or f"call force_new_cluster() in the process of {founder['endpoint']}"
+    force = command or (
+        f"call force_new_cluster() in the process of {founder['endpoint']}, as rapid force-new-cluster does"
+        " through a mounted rapid.admin.Admin"
+    )
     return f"{force}. If you cannot, {restart}"
 
 

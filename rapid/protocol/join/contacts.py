@@ -241,7 +241,7 @@ def not_admitted(reply: JoinReply, me: Endpoint) -> str:
     """Describe the problem of a joiner that asked the observers in this reply and was not admitted."""
     held = f": an earlier process at {me} is still a member" if reply.old_observers else ""
     lost = f" ({reply.sender}: {reply.detail})" if reply.detail else ""
-    return f"cluster {reply.cluster_id} did not agree to admit this process{held}{lost}"
+    return f"cluster {reply.cluster_id} has not admitted this process yet{held}{lost}"
 
 
 def _remember(known: dict[_T, None], new: Sequence[_T], limit: int) -> None:

@@ -79,6 +79,8 @@ class LeaseClient:
         self._member = member
         self._feed = feed
         self._announcer = Announcer(member, lambda: feed.closed, idle=idle)
+        self.is_warming_up: bool = False
+        """Whether the first lease waits for the witness, and no longer than in any new cluster."""
         self._work: dict[Work, None] = {}
         self._blocks: dict[Block, None] = {}
         self._named: dict[tuple[str, str], tuple[Block, ...]] = {}

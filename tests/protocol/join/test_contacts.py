@@ -176,10 +176,10 @@ def test_the_problems_of_a_joiner_are_put_in_words() -> None:
 
 def test_a_joiner_says_why_its_cluster_did_not_admit_it() -> None:
     answer = reply(JoinStatus.SAFE_TO_JOIN, HERE)
-    assert not_admitted(answer, at(0)) == f"cluster {HERE} did not agree to admit this process"
+    assert not_admitted(answer, at(0)) == f"cluster {HERE} has not admitted this process yet"
     answer.old_observers, answer.detail = (at(3),), "its quorum is lost"
     assert not_admitted(answer, at(0)) == (
-        f"cluster {HERE} did not agree to admit this process: an earlier process at {at(0)} is still a "
+        f"cluster {HERE} has not admitted this process yet: an earlier process at {at(0)} is still a "
         f"member ({at(1)}: its quorum is lost)"
     )
 

@@ -64,7 +64,7 @@ def test_a_joiner_that_gives_up_waits_while_it_may_be_admitted() -> None:
     process = observed(settings=Settings.lan(join_timeout=2.0))
     run(process, 4.9)
     assert process.events(JoinFailed) == [
-        JoinFailed(f"cluster {HERE} did not agree to admit this process", leaving=True)
+        JoinFailed(f"cluster {HERE} has not admitted this process yet", leaving=True)
     ]
     assert not process.events(Left)
     run(process, 5.0)
