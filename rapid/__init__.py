@@ -68,6 +68,7 @@ if TYPE_CHECKING:
     from rapid.messaging.block import messages
     from rapid.runtime.feed import Changes
     from rapid.runtime.services.lease import Lease
+    from rapid.runtime.sickness import SelfCheck
     from rapid.scheduling.block import schedule
     from rapid.ticks.status import ScheduleStatus
     from rapid.transport.tls import TLS
@@ -84,6 +85,7 @@ else:
         "Lease": "rapid.runtime.services.lease:Lease",
         "LockStatus": "rapid.views.lock_status:LockStatus",
         "ScheduleStatus": "rapid.ticks.status:ScheduleStatus",
+        "SelfCheck": "rapid.runtime.sickness:SelfCheck",
         "TLS": "rapid.transport.tls:TLS",
         "blocking": "rapid.blocking",
         "discovery": "rapid.discovery",
@@ -152,6 +154,7 @@ __all__ = [
     "Removal",
     "RingChange",
     "ScheduleStatus",
+    "SelfCheck",
     "Settings",
     "SettingsError",
     "StateError",

@@ -31,6 +31,7 @@ from rapid.runtime.lifetime import Lifetime
 from rapid.runtime.options import AnyFailureDetector, Options, detector_factory
 from rapid.runtime.seeds import as_seeds, is_wildcard, static
 from rapid.runtime.services.lease import Lease, find_lease
+from rapid.runtime.sickness import CheckFunction, SelfCheck
 from rapid.runtime.subscription import Callback, Subscription
 from rapid.settings import Settings
 from rapid.views.hashing import Key, Where
@@ -78,7 +79,8 @@ class Cluster(Lifetime):
             ``faulty``; or a function that makes one of these.
         health_check: An async function that returns whether a :class:`Member` is healthy. A member then
             counts as healthy when it has answered the protocol's own probe and this has returned True, within
-            ``settings.probe_timeout``. It is awaited on the library's thread and must not block.
+            ``settings.probe_timeout``. It is awaited on the library's thread and must not block. Give it to
+            all members, also those without a vote: any of them may be an observer.
         tls: Certificates for encrypted connections. Members with and without TLS cannot communicate.
         rejoin: Whether this member joins again when the cluster goes on without it (see :class:`Evicted`).
             Where that takes longer than ``settings.rejoin_timeout``, it is closed (see
@@ -112,6 +114,9 @@ class Cluster(Lifetime):
             ignores. The signal then ends the process, after ``settings.lease`` and ``settings.exit_timeout``
             at the latest. A call that holds the GIL delays both until it returns; with False, the process
             ends at once.
+        self_check: A function without arguments that returns whether this process can do its work, or a
+            :class:`SelfCheck` with other timing. While it fails, the member is *sick*: it keeps its vote, but
+            hands off its work and is not ready, and rings and leaders skip it. :meth:`start` runs it first.
 
     Raises:
         EndpointError: An address is not valid.
@@ -140,6 +145,7 @@ class Cluster(Lifetime):
         cluster_name: str = "",
         state: str | PathLike[str] | None = None,
         leave_at_sigterm: bool = True,
+        self_check: CheckFunction | SelfCheck | None = None,
     ) -> None:
         own = as_endpoint(listen)
         advertised = as_advertised(advertise)
@@ -158,6 +164,7 @@ class Cluster(Lifetime):
             cluster_name=cluster_name,
             state=state,
             leave_at_sigterm=leave_at_sigterm,
+            self_check=self_check if isinstance(self_check, SelfCheck | None) else SelfCheck(self_check),
             release=__version__,
         )
         if is_wildcard((known_as := advertised or own).host):

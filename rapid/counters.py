@@ -33,6 +33,8 @@ COUNTERS: Final[dict[str, str]] = {
     "reports_suppressed": "Subjects whose reports are ignored until more observers, or trusted ones, agree.",
     "unstable_subjects_expired": "Subjects that were unstable for too long and no longer hold up a cut.",
     "failure_detectors_replaced": "Failure detectors that raised and were replaced by the default one.",
+    "self_checks_passed": "Self-checks that returned True.",
+    "self_checks_failed": "Self-checks that returned anything else, raised or timed out.",
     "health_checks_passed": "Health checks that returned True.",
     "health_checks_failed": "Health checks that returned False.",
     "health_checks_raised": "Health checks that raised, or did not return a bool.",

@@ -30,6 +30,7 @@ from rapid.views.view import Change, View
 if TYPE_CHECKING:
     from rapid.runtime.health_checks import HealthCheck
     from rapid.runtime.seeds import SeedProvider
+    from rapid.runtime.sickness import CheckFunction, SelfCheck
     from rapid.ticks.status import ScheduleStatus
     from rapid.transport.tls import TLS
     from rapid.views.lock_status import LockStatus
@@ -43,7 +44,7 @@ class Cluster:
 
     It has the arguments and the behaviour of :class:`rapid.Cluster`, but its calls block until they
     are done; Ctrl-C interrupts them. ``health_check`` and a function that gives ``seeds`` are async
-    functions all the same: they run on the library's thread.
+    functions all the same: they run on the library's thread. So does ``self_check`` if it is async.
 
     Calls that block raise :class:`StateError` on a thread that runs an event loop, which they would stop. All
     calls do after a fork: make a Cluster in each worker process, and start none before.
@@ -68,6 +69,7 @@ class Cluster:
         cluster_name: str = "",
         state: str | PathLike[str] | None = None,
         leave_at_sigterm: bool = True,
+        self_check: CheckFunction | SelfCheck | None = None,
     ) -> None:
         self._cluster = cluster.Cluster(
             listen,
@@ -86,7 +88,9 @@ class Cluster:
             cluster_name=cluster_name,
             state=state,
             leave_at_sigterm=leave_at_sigterm,
+            self_check=self_check,
         )
+        self._cluster._has_own_loop = False
 
     def __enter__(self) -> Self:
         self.start()

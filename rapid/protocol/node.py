@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import replace
 from math import inf
 from random import Random
 
@@ -143,6 +144,17 @@ class Node:
         return outputs
 
     # -- what the driver calls
+
+    @property
+    def is_new(self) -> bool:
+        """Whether the node has not been told yet to found, join or restore."""
+        return isinstance(self._parts.state, New)
+
+    def start_with(self, metadata: Mapping[str, str]) -> None:
+        """Have a new node begin with these metadata instead of those of its options."""
+        assert self.is_new, "any other node needs an update"
+        context = self._context
+        context.member = context.arguments = context.preferred = replace(context.member, metadata=metadata)
 
     def start(self, now: float) -> None:
         """Found a cluster of one."""

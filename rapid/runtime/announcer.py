@@ -12,6 +12,7 @@ from rapid.concurrency.futures import uncancellable_future
 from rapid.errors import MetadataError, StateError
 from rapid.overlay.member import LEVEL_0_3, LEVEL_KEY, METADATA_LIMIT, PACKED_OFFERS
 from rapid.protocol.lease.offers import EXCLUSIVE_KINDS, IDLE, OFFERS, Offer, encode_offers, pack_offers
+from rapid.runtime.sickness import with_sickness
 
 if TYPE_CHECKING:
     from rapid.runtime.running import RunningMember
@@ -54,6 +55,7 @@ class Announcer:
         self._worked = False
         """Whether an exclusive block was announced. Until then the idle mark is the application's choice."""
         self._level = 0
+        self._sick: str | None = None
         self._announced: tuple[Offer, ...] = ()
         self._plain = self._packed = ""
 
@@ -100,6 +102,16 @@ class Announcer:
         for key in self._expiring.copy():
             self._withdraw(key)
 
+    def set_sick(self, reason: str | None) -> None:
+        """Have :meth:`with_marks` mark the member as sick, or no longer. A sick member takes no items."""
+        self._sick = reason
+        self._plain, self._packed = encode_offers(self._list_standing()), ""
+
+    def _list_standing(self) -> list[Offer]:
+        """Return the announced offers as the views show them. Every release skips an inactive one."""
+        paused = EXCLUSIVE_KINDS if self._sick else ()
+        return [one._replace(active=False) if one.kind in paused else one for one in self._announced]
+
     def with_marks(self, metadata: Mapping[str, str]) -> dict[str, str]:
         """Return the metadata with the announced offers in place of earlier ones.
 
@@ -107,10 +119,11 @@ class Announcer:
             MetadataError: The offers do not fit.
         """
         marked = {key: value for key, value in metadata.items() if key not in _MARKS}
+        marked = with_sickness(marked, self._sick)
         # the caller may add the level
         entries = ({LEVEL_KEY: "000"} | marked).items()
         room = METADATA_LIMIT - sum(len(key.encode()) + len(value.encode()) for key, value in entries)
-        if self._idle and (size := sum(map(len, (*IDLE, *IDLE.values())))) <= room:
+        if (self._idle or self._sick) and (size := sum(map(len, (*IDLE, *IDLE.values())))) <= room:
             marked.update(IDLE)
             room -= size
         if not self._announced:
@@ -122,7 +135,7 @@ class Announcer:
                 f"{len(self._announced)} blocks take {len(self._plain)} bytes, and the metadata leave "
                 f"{max(0, room)}; upgrade all members to 0.3.0, which has room for more"
             )
-        self._packed = self._packed or pack_offers(self._announced)
+        self._packed = self._packed or pack_offers(self._list_standing())
         return marked | {PACKED_OFFERS: self._packed}
 
     def _withdraw(self, key: object) -> None:
@@ -145,7 +158,7 @@ class Announcer:
         self._worked |= bool(exclusive)
         if self._worked:
             self._idle = not any(offer.active for offer in exclusive)
-        self._plain, self._packed = encode_offers(self._announced), ""
+        self._plain, self._packed = encode_offers(self._list_standing()), ""
         self._member.announce().add_done_callback(partial(_copy_outcome, announced))
 
 

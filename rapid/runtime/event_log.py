@@ -119,6 +119,18 @@ class Lifecycle:
                 updated=_named(member.endpoint for member in change.updated),
             )
 
+    def health_checks_differ(self, observers: Iterable[Endpoint], *, has_one: bool) -> None:
+        """Log that these observers lack the health check that this member has, or the reverse."""
+        log.report(
+            logging.WARNING,
+            "only some members have a health check",
+            local=self._local,
+            differing=_named(observers),
+            reason=f"this member has {'one' if has_one else 'none'}, unlike these observers",
+            consequence="an unhealthy member may stay in the view",
+            remedy="give health_check to all members, also those without a vote, or use self_check",
+        )
+
     def seats_changed(self, configuration: Configuration) -> None:
         """Log each seat that is new or gone. Both change the quorum, and no view shows them."""
         before, self._seats = self._seats, [seat.endpoint for seat in configuration.seats]

@@ -76,6 +76,9 @@ class Feed:
         self.tls_warnings: tuple[str, ...] = ()
         self.blocked: str | None = None
         """Why the work of a healthy member cannot be served."""
+        self.sick: str | None = None
+        """Why the member fails its self-check."""
+        self.health_check_differs: tuple[Endpoint, ...] = ()
         self.delay: str | None = None
         """Why the member has not joined yet, or was evicted."""
         self.admin_url: str | None = None
@@ -160,6 +163,10 @@ class Feed:
             found = replace(found, missing_voters=self.missing.voters, reason=str(self.missing))
         if (rival := self.outranked.rival) is not None:
             found = replace(found, outranked_by=str(rival), reason=found.reason or str(self.outranked))
+        if sick := self.sick:
+            found = replace(found, sick=sick, reason=found.reason or f"it fails its self-check: {sick}")
+        if self.health_check_differs:
+            found = replace(found, health_check_differs=self.health_check_differs)
         if (blocked := self.blocked) and found.state is MemberState.HEALTHY:
             found = replace(found, work_blocked=True, reason=found.reason or blocked)
         if hangs := tuple(self.hangs.values()):

@@ -55,6 +55,8 @@ class Lifetime:
 
     _run: MemberRun | None = None
     """The running member, from :meth:`bind` on."""
+    _has_own_loop = True
+    """Whether the event loop of :meth:`start` belongs to the application, and outlasts the call."""
 
     def __init__(self, listen: Endpoint, advertise: Endpoint | None, options: Options) -> None:
         self._listen = listen
@@ -176,6 +178,9 @@ class Lifetime:
             if not self._binding:
                 await self.bind()
             run, settings = self._services.require_bound(), self._options.settings
+            if (check := self._options.self_check) is not None:
+                home = asyncio.get_running_loop() if self._has_own_loop else None
+                await asyncio.wrap_future(run.start_checking(check, home))
             limit = lookup_timeout(settings) + self._options.first_join_timeout + JOIN_REPORT_TIMEOUT
             return await _await_view(run, None if limit == inf or run.resumes else limit)
         except TimeoutError as error:

@@ -38,7 +38,7 @@ from rapid.protocol.outputs import (
     Left,
     Seated,
 )
-from rapid.runtime import process_exit
+from rapid.runtime import process_exit, sickness
 from rapid.runtime.causes import explain_join
 from rapid.runtime.contained import contained
 from rapid.runtime.core import Core
@@ -56,7 +56,10 @@ from rapid.views.translator import ChangeTranslator
 from rapid.views.view import View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
     from rapid.overlay.configuration import Configuration
+    from rapid.runtime.self_checker import SelfChecker
     from rapid.runtime.services import Services
     from rapid.transport.calls import Calls
     from rapid.transport.transport import Transport
@@ -131,6 +134,7 @@ class MemberRun:
         self._calls: Calls | None = None
         self._calls_lock = threading.Lock()
         self._relays = False
+        self._checker: SelfChecker | None = None
         self.farewells = Farewells(self.call)
 
     def bind(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
@@ -138,6 +142,16 @@ class MemberRun:
         process_exit.register(self)
         self._bound = self._driver.start(listen, advertise)
         return self._bound
+
+    def start_checking(self, check: sickness.SelfCheck, home: AbstractEventLoop | None) -> Future[None]:
+        """Begin the application's self-check. The future is done after the first result."""
+        from rapid.runtime.self_checker import SelfChecker  # most members have none
+
+        checker = self._checker = SelfChecker(check, self._driver, home, self._on_judged)
+        self._driver.call(checker.begin)
+        if self._feed.closed:  # the member may have ended before the checker was there
+            resolve(checker.has_judged, None)
+        return checker.has_judged
 
     def join(self) -> Future[View]:
         """Join or start a cluster. Gives the first view with all expected members, or :class:`JoinError`."""
@@ -173,6 +187,8 @@ class MemberRun:
 
     def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> Future[View]:
         """Update this member. The future gives the first view that has the update, or :class:`StateError`."""
+        if metadata is not None and self._checker is not None:
+            sickness.require_room(metadata)
         return self._request(Update(), metadata, votes)
 
     def _request(
@@ -361,6 +377,17 @@ class MemberRun:
             self._updates.remove(update)
             resolve(update.done, self._translator.view or view)
 
+    def _on_judged(self, reason: str | None) -> None:
+        before, self._feed.sick = self._feed.sick, reason
+        if (before is None) is (reason is None):
+            return  # another reason is not worth a view change
+        self.lease.set_sick(reason)
+        if self._translator.view is not None:
+            self._correct_marks()
+        elif (node := self._node) is not None and node.is_new:
+            # it joins with the mark, so that no view sends it requests
+            node.start_with(self.lease.with_marks(node.member.metadata))
+
     def _correct_marks(self) -> None:
         """Announce the marks again when the node has others, as after a restart or a refused update."""
         node = self._node
@@ -424,6 +451,8 @@ class MemberRun:
     def _handle_end(self, error: BaseException | None) -> None:
         process_exit.unregister(self)
         self._self_check.stop()
+        if self._checker is not None:
+            self._checker.stop()
         self._lifecycle.ended(error)
         self._feed.close(error)
         if isinstance(error, StateFileError):

@@ -14,6 +14,7 @@ from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS
 from rapid.protocol.lease.offers import OFFERS
 from rapid.protocol.options import NodeOptions
 from rapid.runtime.seeds import Directory
+from rapid.runtime.sickness import SelfCheck, require_room
 from rapid.runtime.witness import Witnessing
 from rapid.settings import Settings
 
@@ -36,6 +37,7 @@ class Options(NodeOptions):
     seeds: SeedProvider | None = None
     """Provides the seeds. With None, this process starts a new cluster."""
     health_check: HealthCheck | None = None
+    self_check: SelfCheck | None = None
     tls: TLS | None = None
     state: str | os.PathLike[str] | None = None
     leave_at_sigterm: bool = True
@@ -49,6 +51,8 @@ class Options(NodeOptions):
             )
         if self.health_check is not None:
             require_callable("health_check", self.health_check, "an async function of a member")
+        if self.self_check is not None:
+            require_room(self.metadata)
         if self.tls is not None and not hasattr(self.tls, "certificate"):
             shown = "a secret or a path" if isinstance(self.tls, str | bytes) else repr(self.tls)
             raise SettingsError("tls", f"{shown} is not a TLS; give one, such as TLS.from_secret(secret)")

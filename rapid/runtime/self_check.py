@@ -81,6 +81,7 @@ class SelfCheck:
         self._timer: asyncio.TimerHandle | None = None
         self._join_timer: asyncio.TimerHandle | None = None
         self._checked_at = 0.0
+        self._has_reported_checks = False
         self._pause = (-inf, 0.0)
         """When the last pause of the process ended, and its seconds."""
         self._last_outages: tuple[float, dict[Endpoint, Outage]] = (-inf, {})
@@ -174,6 +175,7 @@ class SelfCheck:
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
         self._note_pause()
         self.check_peers()
+        self._compare_health_checks()
         self._check_lag()
         self._check_work()
 
@@ -191,6 +193,13 @@ class SelfCheck:
         self.feed.problems["lag"] = (
             f"the witness has lagged by {lag} s, so work can have two owners: {remedy}"
         )
+
+    def _compare_health_checks(self) -> None:
+        differing = self.node.health_check_differs
+        if differing and not self._has_reported_checks:
+            self._has_reported_checks = True
+            self._lifecycle.health_checks_differ(differing, has_one=self.options.checks)
+        self.feed.health_check_differs = differing
 
     def _note_pause(self) -> None:
         before, self._checked_at = self._checked_at, clock()

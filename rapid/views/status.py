@@ -102,7 +102,7 @@ class MemberStatus:
     sick: str | None = None
     """Why this member fails its ``self_check``, also before a view shows it; otherwise None."""
     health_check_differs: tuple[Endpoint, ...] = ()
-    """Its observers and subjects that have a ``health_check`` while it has none, or the reverse."""
+    """This member's observers that have a ``health_check`` while it has none, or the reverse."""
     tls_warnings: tuple[str, ...] = ()
     """Texts for people: a doubtful secret, new files that cannot be used, and the peers whose secret or TLS
     differs. The member stays ready."""

@@ -6,7 +6,7 @@ import pytest
 
 from rapid import MemberState
 from rapid.protocol.join.rejoin_check import RejoinCheck
-from rapid.testing import VirtualNetwork
+from rapid.testing import VirtualNetwork, virtual
 
 
 async def is_well(member):
@@ -40,3 +40,18 @@ def test_an_unhealthy_member_stays_out_until_it_is_repaired(check):
 def test_planted_a_member_that_ignores_its_observers_is_readmitted(monkeypatch):
     monkeypatch.setattr(RejoinCheck, "examined", lambda *_: None)
     assert VirtualNetwork(seed=0).run(count_returns) > 0
+
+
+@pytest.mark.parametrize(("ours", "theirs"), [(is_well, None), (is_well, is_well), (None, None)])
+@virtual
+async def test_members_say_whether_they_differ(network, ours, theirs):
+    backend = await network.add(health_check=ours)
+    client = await network.add(votes=False, health_check=theirs)
+    await asyncio.sleep(5)
+    differ = ours is not theirs
+    assert backend.status.health_check_differs == (client.endpoint,) * differ
+    assert client.status.health_check_differs == (backend.endpoint,) * differ
+    assert sum(one.event == "only some members have a health check" for one in network.events) == 2 * differ
+    await client.leave()
+    await asyncio.sleep(2)
+    assert not backend.status.health_check_differs

@@ -188,6 +188,10 @@ class LeaseClient:
 
     # the remaining methods run on the library's thread
 
+    def set_sick(self, reason: str | None) -> None:
+        """Have :meth:`with_marks` mark the member as sick, or no longer."""
+        self._announcer.set_sick(reason)
+
     def find_marked_members(self, view: View) -> Sequence[Member] | None:
         """Return a view's members with their levels, which it hides; None unless it is the newest."""
         known = self._configuration

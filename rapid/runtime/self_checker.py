@@ -1,0 +1,165 @@
+"""Runs the application's check of its own member at intervals."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from contextvars import copy_context
+from functools import partial
+from logging import WARNING
+from typing import TYPE_CHECKING
+
+from rapid.concurrency.futures import resolve, uncancellable_future
+from rapid.concurrency.tasks import is_own_end
+from rapid.log import log
+from rapid.runtime.sickness import REASON_LIMIT, SelfCheck, Sickness
+from rapid.transport.daemon_thread import on_daemon_thread
+
+if TYPE_CHECKING:
+    from rapid.runtime.driver import Driver
+
+
+class SelfChecker:
+    """Times the checks on the library's thread, so that a blocked event loop of the application fails them.
+
+    Args:
+        check: The function and its timing.
+        driver: The member's driver, which listens.
+        home: The event loop on which the function is awaited; None for the library's.
+        judged: Gets the reason why the member is sick, or None, after each check, on the library's thread.
+    """
+
+    def __init__(
+        self,
+        check: SelfCheck,
+        driver: Driver,
+        home: asyncio.AbstractEventLoop | None,
+        judged: Callable[[str | None], None],
+    ) -> None:
+        self.has_judged: Future[None] = uncancellable_future()
+        """Is done after the first check, or when the member ends before."""
+        self._check, self._driver, self._judged = check, driver, judged
+        self._loop = driver.transport.loop
+        self._home = home or self._loop
+        self._context = copy_context()
+        self._sickness = Sickness(check)
+        self._timer: asyncio.TimerHandle | None = None
+        self._began = 0.0
+        self._is_running = self._is_awaited = self._is_stopped = False
+        # only on the home loop
+        self._task: asyncio.Task[str | None] | None = None
+        self._is_on_thread = False
+
+    def begin(self) -> None:
+        """Begin a check. Each check schedules the next."""
+        if self._is_stopped:
+            return
+        self._began = self._loop.time()
+        if self._home.is_closed():
+            self._record("the event loop that started the member is closed, so the check cannot run")
+            return
+        self._timer = self._loop.call_later(self._check.timeout, self._time_out)
+        self._is_awaited = True
+        if not self._is_running:
+            self._launch()
+
+    def stop(self) -> None:
+        """End the checks, because the member has ended."""
+        self._is_stopped, self._is_awaited = True, False
+        if self._timer is not None:
+            self._timer.cancel()
+        self._call_home(self._cancel)
+        resolve(self.has_judged, None)
+
+    def _launch(self) -> None:
+        self._is_running = True
+        self._call_home(partial(self._start, self._began))
+
+    def _call_home(self, function: Callable[[], None]) -> None:
+        with suppress(RuntimeError):  # the next check reports a closed loop
+            self._home.call_soon_threadsafe(function, context=self._context.copy())
+
+    def _on_end(self, began: float, failure: str | None) -> None:
+        self._is_running = False
+        if self._is_awaited and began == self._began:
+            self._record(failure)
+        elif self._is_awaited:  # the result of a check that has timed out
+            self._launch()
+
+    def _time_out(self) -> None:
+        self._call_home(self._cancel)
+        self._record(f"the check did not finish within {self._check.timeout:g} s", timed_out=True)
+
+    def _record(self, failure: str | None, *, timed_out: bool = False) -> None:
+        self._is_awaited = False
+        if self._timer is not None:
+            self._timer.cancel()
+        self._driver.count("self_checks_passed" if failure is None else "self_checks_failed")
+        before, local = self._sickness.reason, str(self._driver.transport.me)
+        self._sickness.record(failure and _shorten(failure), self._loop.time())
+        reason = self._sickness.reason
+        if reason and not before:
+            log.report(WARNING, "the member fails its self-check", local=local, reason=reason)
+        elif before and not reason:
+            log.info("the member passes its self-check again", local=local)
+        # a repeat at once finds a hanging service as soon as a failing one
+        pause = 0.0 if timed_out and not reason else self._began + self._check.interval - self._loop.time()
+        self._timer = self._loop.call_later(max(0.0, pause), self.begin)
+        self._judged(reason)
+        resolve(self.has_judged, None)
+
+    # the remaining methods run on the home loop
+
+    def _start(self, began: float) -> None:
+        def report(task: asyncio.Task[str | None]) -> None:
+            failure = "the check was interrupted" if task.cancelled() or task.exception() else task.result()
+            self._driver.call(partial(self._on_end, began, failure))
+
+        self._task = self._home.create_task(self._find_failure(), name="rapid self-check")
+        self._task.add_done_callback(report)
+
+    def _cancel(self) -> None:
+        # a thread cannot be stopped, and waiting for it keeps further threads from piling up
+        if self._task is not None and (self._is_stopped or not self._is_on_thread):
+            self._task.cancel()
+
+    async def _find_failure(self) -> str | None:
+        task = asyncio.current_task()
+        try:
+            answer = await self._call()
+            if inspect.isawaitable(answer):
+                answer = await answer
+        except BaseException as error:
+            if is_own_end(error, task) or isinstance(error, KeyboardInterrupt | SystemExit):
+                raise
+            return f"{type(error).__name__}: {error}".removesuffix(": ")
+        if isinstance(answer, bool):
+            return None if answer else "the check returned False"
+        return f"the check returned {type(answer).__name__}; it must return True or False"
+
+    async def _call(self) -> object:
+        function = self._check.function
+        if inspect.iscoroutinefunction(function) or self._driver.environment.is_virtual:
+            return function()
+        self._is_on_thread = True
+        try:
+            return await on_daemon_thread(partial(copy_context().run, _call_plain, function))
+        finally:
+            self._is_on_thread = False
+
+
+def _call_plain(function: Callable[[], object]) -> object:
+    try:
+        return function()
+    except BaseException as error:
+        if isinstance(error, Exception) and not isinstance(error, StopIteration):
+            raise
+        raise RuntimeError(f"the check raised {error!r}") from error  # a future cannot carry these
+
+
+def _shorten(reason: str) -> str:
+    line = "".join(letter if letter.isprintable() else " " for letter in reason[:REASON_LIMIT])
+    return line.encode()[:REASON_LIMIT].decode(errors="ignore")
