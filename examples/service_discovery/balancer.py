@@ -44,7 +44,7 @@ async def follow(cluster: rapid.Cluster, balancer: Balancer) -> None:
                 [
                     member.metadata["http"]
                     for member in change.view.members
-                    if member.metadata.get("role") == "backend"
+                    if member.metadata.get("role") == "backend" and not member.sick
                 ]
             )
 

@@ -17,7 +17,7 @@ from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
 from rapid.grpc_import import grpc
 from rapid.integrations.services import service_address
-from rapid.overlay.member import Member
+from rapid.overlay.member import LEVEL_0_5, Member
 from rapid.views.hashing import HashRing, RingKey
 from rapid.views.view import Change, View
 
@@ -43,8 +43,18 @@ def targets(
     """Return the members that provide a service, in the order of the view, with their :func:`target`.
 
     With ``role``, only members with that ``role`` in their metadata are returned, and with ``where`` only
-    those for which it holds.
+    those for which it holds. Sick members are left out.
     """
+    return _without_sick(_find_providers(view, key, role, where))
+
+
+def _without_sick(providers: Mapping[Member, str]) -> Mapping[Member, str]:
+    return MappingProxyType({member: address for member, address in providers.items() if not member.sick})
+
+
+def _find_providers(
+    view: View, key: str, role: str | None, where: Callable[[Member], bool] | None = None
+) -> Mapping[Member, str]:
     return MappingProxyType(
         {
             member: address
@@ -232,11 +242,15 @@ class FollowingChannel(_ChannelMethods):
     def owner(self, key: RingKey) -> grpc.aio.Channel:
         """Return the channel to the member that owns the key in the newest view."""
         served = self._current()
-        return self._channel(served.targets[served.ring.owner(key)])
+        return self._channel(served.everyone[served.ring.owner(key)])
 
     def pick(self) -> grpc.aio.Channel:
         """Return the channel to the next member in turn. Stubs call this for each call."""
         addresses = self._current().addresses
+        if not addresses and (sick := next(iter(self._current().everyone), None)):
+            raise PlacementError(
+                f"all members with {self._key!r} are sick, such as {sick.endpoint}: {sick.sick}"
+            )
         if not addresses:
             whom = "no member" if self._role is None else f"no member of the role {self._role!r}"
             whom += "" if self._where is None else " for which where= holds"
@@ -266,9 +280,9 @@ class FollowingChannel(_ChannelMethods):
         return self._providers
 
     def _follow(self, view: View) -> _Providers:
-        served = _Providers(view, targets(view, self._key, role=self._role, where=self._where))
-        # a member that only fails `where` keeps its channel, and finishes its calls
-        for gone in self._channels.keys() - set(targets(view, self._key, role=self._role).values()):
+        served = _Providers(view, _find_providers(view, self._key, self._role, self._where))
+        # a member that is sick or only fails `where` keeps its channel, and finishes its calls
+        for gone in self._channels.keys() - set(_find_providers(view, self._key, self._role).values()):
             channel = self._channels.pop(gone)
             self._closing[channel] = asyncio.create_task(self._close(channel))
         return served
@@ -320,7 +334,11 @@ class _Providers:
     """The members of a view that provide the service."""
 
     view: View
-    targets: Mapping[Member, str]
+    everyone: Mapping[Member, str]
+
+    @cached_property
+    def targets(self) -> Mapping[Member, str]:
+        return _without_sick(self.everyone)
 
     @cached_property
     def addresses(self) -> list[str]:
@@ -328,7 +346,8 @@ class _Providers:
 
     @cached_property
     def ring(self) -> HashRing:
-        return HashRing(self.targets)
+        # the channels of earlier releases give keys to sick members, and a key must have one owner
+        return HashRing(self.targets if self.view.level >= LEVEL_0_5 else self.everyone)
 
 
 def _require_interceptors(given: object) -> list[grpc.aio.ClientInterceptor]:

@@ -14,7 +14,7 @@ from rapid.views.status import MemberStatus
 Body = dict[str, str | int | bool | list[str]]
 """The fields ``state`` (see :class:`rapid.MemberState`), ``live`` and ``ready``. Once the member has a view,
 also its ``endpoint`` and the view's ``cluster_id``, ``version`` and ``size``. The fields of
-:func:`problems` are there when they have a value."""
+:func:`problems`, and ``sick``, are there when they have a value."""
 Answer = tuple[int, Body]
 """An HTTP status, 200 or 503, and the JSON object of the response."""
 Question = Literal["live", "ready"]
@@ -30,7 +30,7 @@ OK, UNAVAILABLE = 200, 503
 def ready(cluster: AnyCluster) -> Answer:
     """Check whether the member can serve requests: 200 while it is in a view with a quorum, else 503.
 
-    It is 503 while the member joins, while the quorum is lost, from an eviction until the next view, while
+    It is 503 while the member joins, is sick or has no quorum, from an eviction until the next view, while
     the member moves to another cluster, while its work hangs or is blocked, and from the beginning of
     :meth:`rapid.Cluster.leave`. Thread-safe and non-blocking. Raises :class:`rapid.StateError` after a fork.
     """
@@ -55,6 +55,8 @@ def answer(question: Question, status: MemberStatus, endpoint: Endpoint | None) 
     state, view = status.state, status.view
     body: Body = {"state": state.value, "live": state.is_live, "ready": status.is_ready}
     body |= {name: value for name, value in problems(status).items() if value}
+    if status.sick:
+        body["sick"] = status.sick
     if endpoint is not None:
         body["endpoint"] = str(endpoint)
     if view is not None:

@@ -28,7 +28,7 @@ _SPAN = 2.0**-64
 def eligible(members: Iterable[Member], role: str | None, where: Where | None) -> tuple[Member, ...]:
     """The members with this ``role`` in their metadata for which ``where`` holds; None does not restrict.
 
-    A script that only sends is never eligible: it would do no leader's work, and serve no key.
+    A sick member and a script that only sends are never eligible: they would do no work, and serve no key.
     """
     if role is not None and not isinstance(role, str):
         raise SettingsError("role", f"{role!r} is not a str; take one")
@@ -120,7 +120,9 @@ class HashRing:
             at = draws.index(highest, start, end)
             best.append((self._cost(highest, at), -highest, at))
         if not best:
-            raise PlacementError(f"no member can own {key!r}: none of those asked for has a weight above 0")
+            raise PlacementError(
+                f"no member can own {key!r}: none of those asked for has a weight above 0 and is not sick"
+            )
         return self.members[min(best)[-1]]
 
     def owners(self, key: RingKey, n: int | None = None) -> tuple[Member, ...]:

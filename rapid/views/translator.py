@@ -7,7 +7,15 @@ from itertools import chain
 
 from rapid.overlay.configuration import Configuration, concatenate
 from rapid.overlay.cut import Removal
-from rapid.overlay.member import LEVEL_0_2, LEVEL_KEY, PACKED_OFFERS, Endpoint, Member, Metadata
+from rapid.overlay.member import (
+    LEVEL_0_2,
+    LEVEL_KEY,
+    PACKED_OFFERS,
+    PROTOCOL_LEVEL,
+    Endpoint,
+    Member,
+    Metadata,
+)
 from rapid.protocol.lease.offers import OFFERS, Offer, has_offers, read_offers
 from rapid.protocol.outputs import (
     Event,
@@ -102,6 +110,12 @@ def _find_offers(members: tuple[Member, ...]) -> dict[Endpoint, tuple[Offer, ...
     return {member.endpoint: offers for member in marked if (offers := read_offers(member.metadata))}
 
 
+def _find_stated_level(members: tuple[Member, ...]) -> int:
+    """Return the lowest level in the metadata. After a downgrade, a durable member's node id claims more."""
+    stated = {member.metadata.get(LEVEL_KEY) for member in members}
+    return next((level for level in range(PROTOCOL_LEVEL) if str(level) in stated), PROTOCOL_LEVEL)
+
+
 def view_of(configuration: Configuration) -> View:
     """Return the view of a configuration, with the library's marks moved out of the members' metadata."""
     offers: dict[Endpoint, tuple[Offer, ...]] = {}
@@ -115,4 +129,5 @@ def view_of(configuration: Configuration) -> View:
         offers=offers,
         follows_offers=configuration.level >= LEVEL_0_2,
         agreed_values=configuration.values,
+        level=min(configuration.level, *configuration.summarise(_find_stated_level)),
     )

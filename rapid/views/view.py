@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues
 from rapid.overlay.cut import Removal
-from rapid.overlay.member import Endpoint, Member, as_endpoint
+from rapid.overlay.member import PROTOCOL_LEVEL, Endpoint, Member, as_endpoint
 from rapid.protocol.events import Evicted as Evicted
 from rapid.protocol.events import OtherClusterFound as OtherClusterFound
 from rapid.protocol.events import QuorumLost as QuorumLost
@@ -26,7 +26,12 @@ RESULTS_KEPT = 16
 """Leaders, and rings, that one view keeps, each for other arguments."""
 CHANGES_SHOWN = 6
 """How many joins, removals and updates the text of a change names. Of the others it gives the number."""
-_PICKLED = {"offers": "offers", "follows_offers": "follows_offers", "_values": "agreed_values"}
+_PICKLED = {
+    "offers": "offers",
+    "follows_offers": "follows_offers",
+    "_values": "agreed_values",
+    "level": "level",
+}
 """The keyword arguments of a view, by the keys that they have in the pickles of releases."""
 
 
@@ -37,7 +42,7 @@ class View:
     ``(cluster_id, version)`` is unique to a view, and ``version`` grows by one with each change:
     together they are a fencing token, ``token``. Members that hold the same ``(cluster_id, version)``
     hold the same ``members``, in the same order. They therefore get the same results from
-    :meth:`leader` and :meth:`ring`.
+    :meth:`leader` and :meth:`ring`, which both skip members that are :attr:`Member.sick`.
     """
 
     cluster_id: str
@@ -55,6 +60,7 @@ class View:
         offers: InitVar[Any]
         follows_offers: InitVar[Any]
         agreed_values: InitVar[Any]
+        level: InitVar[Any]
 
     def __init__(
         self,
@@ -66,6 +72,7 @@ class View:
         offers: Mapping[Endpoint, tuple[Offer, ...]] | None = None,
         follows_offers: bool = False,
         agreed_values: AgreedValues = NO_VALUES,
+        level: int = PROTOCOL_LEVEL,
     ) -> None:
         assign = partial(object.__setattr__, self)  # as the constructor of any frozen dataclass does
         assign("cluster_id", cluster_id)
@@ -75,6 +82,8 @@ class View:
         assign("_offers", {} if offers is None else offers)
         assign("_follows_offers", follows_offers)
         assign("_agreed_values", agreed_values)
+        assign("_level", level)
+        self._level: int
         self._offers: Mapping[Endpoint, tuple[Offer, ...]]
         self._follows_offers: bool
         self._agreed_values: AgreedValues
@@ -96,6 +105,11 @@ class View:
         Only the library writes them, and their contents may differ between releases.
         """
         return self._agreed_values
+
+    @property
+    def level(self) -> int:
+        """The highest protocol level that all members speak."""
+        return self._level
 
     def __getstate__(self) -> dict[str, object]:
         # the arguments of the constructor, without the cached properties

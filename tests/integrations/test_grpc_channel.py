@@ -80,7 +80,7 @@ class Server:
     """Calls that wait here."""
 
 
-async def served(stack: AsyncExitStack, seeds: list[Endpoint], **metadata: str) -> Server:
+async def served(stack: AsyncExitStack, seeds: list[Endpoint], check: Any = None, **metadata: str) -> Server:
     server = grpc.aio.server()
     port = server.add_insecure_port(ANY)
     address = f"127.0.0.1:{port}"
@@ -112,7 +112,9 @@ async def served(stack: AsyncExitStack, seeds: list[Endpoint], **metadata: str) 
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("test.Echo", kinds)])
     await server.start()
     stack.push_async_callback(server.stop, None)
-    cluster = Cluster(ANY, seeds=seeds, settings=LOCAL, metadata={"grpc": str(port), **metadata})
+    cluster = Cluster(
+        ANY, seeds=seeds, settings=LOCAL, self_check=check, metadata={"grpc": str(port), **metadata}
+    )
     stack.push_async_callback(cluster.close)
     await cluster.start()
     return Server(cluster, server, address, held)
@@ -143,6 +145,23 @@ async def test_in_turn() -> None:
         answers = Counter([await echo("hello") for _ in range(9)])
         assert answers == {server.address: 3 for server in servers}
         assert set(channel.targets.values()) == set(answers)
+
+
+@pytest.mark.parametrize("beside_older", [False, True])
+async def test_a_sick_member_gets_no_turns_and_keys_only_beside_older_members(beside_older: bool) -> None:
+    async with services(1) as (caller, [well]), AsyncExitStack() as stack:
+        sick = await served(stack, [caller.endpoint], lambda: False)
+        await caller.wait_for(3, timeout=45)
+        if beside_older:
+            await caller.update(metadata={"rapid.level": "5"})  # as a durable member of 0.4.0 states it
+        channel = await stack.enter_async_context(FollowingChannel(caller, "grpc"))
+        assert {await stub(channel)("hello") for _ in range(4)} == {well.address}
+        owners = {await stub(channel.keyed(key))("hello") for key in range(40)}
+        assert owners == {well.address, *[sick.address] * beside_older}
+        await well.cluster.leave()
+        await until(lambda: not channel.targets)
+        with pytest.raises(rapid.PlacementError):
+            channel.pick()
 
 
 async def test_every_kind_of_call() -> None:
