@@ -90,6 +90,7 @@ class SelfCheck:
         self._renewed_at = -inf
         self._lag = 0
         self._logged_obstacle: str | None = None
+        self._was_cleared = False
         self._has_resumed = False
         """Whether the member is still the one of its state file."""
         self._node_id: NodeId | None = None
@@ -275,8 +276,9 @@ class SelfCheck:
         if (obstacle := self.node.witness_obstacle(now)) is not None:
             self._could_work_since = now
             is_young = now - self.started_at < WARM_UP * (self.options.witness_wait or 0.0)
-            self.lease.is_warming_up = is_young and self._renewed_at == -inf
+            self.lease.is_warming_up = is_young and not self._was_cleared
             return f"no exclusive work runs here, because {obstacle}"
+        self._was_cleared = True
         since = max(self._could_work_since, self._pause[0])
         limit = BLOCKED_AFTER * self.lease.durations.longest
         if now - max(since, self._renewed_at) > limit:

@@ -62,6 +62,8 @@ class Outages:
 
     def failed(self, peer: Endpoint, reason: str) -> None:
         """Record that a connection has broken, or has not opened."""
+        if peer not in self._outages:  # it has answered since its stop, so this is another process
+            self._stops.pop(peer, None)
         self._extend(self._outages, peer, reason)
         if reason == STOPPED:
             self._stops[peer] = self._clock()

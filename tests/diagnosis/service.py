@@ -21,7 +21,7 @@ class Service:
     def __init__(self, network, size, **options):
         self.network, self.addresses = network, [network.address() for _ in range(size)]
         self.options = {"seeds": self.addresses[:3], **options}
-        self.members = {}
+        self.members, self.app = {}, None
 
     async def start(self, app=work):
         self.app = app

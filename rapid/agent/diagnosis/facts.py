@@ -41,14 +41,34 @@ class Facts:
         for report in self.reports:
             if report["state"] in IN_VIEW:
                 self.clusters[report["cluster_id"]].append(report)
+        self.failures = _collect_failures(self.reports)
         self.departed = {
-            row["endpoint"] for report in self.reports for row in report["departures"] if row["age"] < RESTART
+            row["endpoint"]
+            for report in self.reports
+            for row in report["departures"]
+            if row["age"] < min([RESTART, *(one["age"] for one in self.failures.get(row["endpoint"], ()))])
         }
+        """The addresses whose last process has recently ended in good order."""
 
     def runs(self, address: str) -> bool:
         """Return whether a process at this address has answered the command."""
         failed = self.failed.get(address)
         return address in self.by_endpoint or (failed is not None and failed.failure is Failure.OLDER)
+
+
+def _collect_failures(reports: list[Report]) -> dict[str, list[Report]]:
+    """Return the unplanned removals of each address, the latest first."""
+    accounts: dict[tuple[str, int], list[Report]] = defaultdict(list)
+    for report in reports:
+        for row in report["failures"]:
+            accounts[row["endpoint"], row["version"]].append(row)
+    failures: dict[str, list[Report]] = defaultdict(list)
+    for (address, _), rows in sorted(accounts.items(), key=lambda item: item[1][0]["age"]):
+        # only the members that were connected to a process have heard of its planned stop
+        verdicts = {row["planned"] for row in rows}
+        if False in verdicts and True not in verdicts:
+            failures[address].append(max(rows, key=lambda row: row["reason"] is not None))
+    return failures
 
 
 def list_addresses(reports: Iterable[Report]) -> list[str]:

@@ -110,7 +110,7 @@ def _advise_survivors(survivors: list[Report]) -> str:
 
 
 def find_failures(facts: Facts) -> Iterator[Finding]:
-    failures = _collect_failures(facts)
+    failures = facts.failures
     evictions = {report["endpoint"]: report["evictions"] for report in facts.reports if report["evictions"]}
     once = {}
     for address in sorted({*failures, *evictions}, key=natural):
@@ -131,21 +131,6 @@ def find_failures(facts: Facts) -> Iterator[Finding]:
     if once:
         text = f"Removed as failed in the last ten minutes: {list_some(once.values())}."
         yield Finding("failed", False, text, suspects=list(once))
-
-
-def _collect_failures(facts: Facts) -> dict[str, list[Report]]:
-    """Return the unplanned removals of each address, the latest first."""
-    accounts: dict[tuple[str, int], list[Report]] = defaultdict(list)
-    for report in facts.reports:
-        for row in report["failures"]:
-            accounts[row["endpoint"], row["version"]].append(row)
-    failures: dict[str, list[Report]] = defaultdict(list)
-    for (address, _), rows in sorted(accounts.items(), key=lambda item: item[1][0]["age"]):
-        # only the members that were connected to a process have heard of its planned stop
-        verdicts = {row["planned"] for row in rows}
-        if False in verdicts and True not in verdicts:
-            failures[address].append(max(rows, key=lambda row: row["reason"] is not None))
-    return failures
 
 
 def find_outsiders(facts: Facts) -> Iterator[Finding]:

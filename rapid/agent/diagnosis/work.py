@@ -51,7 +51,7 @@ def find_idle_items(facts: Facts) -> Iterator[Finding]:
             if block["failing"]:
                 failing[title(block)].append(report)
     for name, count in unassigned.items():
-        remedy = "Start a member that is eligible for them: check `role`, `where` and the placement."
+        remedy = "Start a member that is eligible for them: check the block's `ring`, `where` or placement."
         yield Finding("no_worker", True, f"Items of {name} without a worker: {count}.", remedy, (), [name])
     for name, reports in failing.items():
         text, remedy = (

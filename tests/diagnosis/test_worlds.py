@@ -1,0 +1,30 @@
+"""A few of the worlds of ``python -m tests.diagnosis``, and bugs that they must catch."""
+
+import pytest
+
+from rapid.agent.diagnosis import connections
+from rapid.transport.reachability import Outages
+from tests.diagnosis import faulty, planned
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_planned_steps_give_no_finding(seed):
+    verdict = planned.run_seed(seed)
+    assert (verdict.mistakes, verdict.printed, verdict.runs > 0) == ([], [], True)
+
+
+@pytest.mark.verify
+@pytest.mark.parametrize("kind", faulty.KINDS)
+def test_a_lasting_fault_is_named(kind):
+    assert faulty.run_seed(faulty.KINDS.index(kind)).mistakes == []
+
+
+def test_a_planned_stop_that_is_taken_for_a_crash_is_caught(monkeypatch):
+    monkeypatch.setattr(Outages, "take_stop", lambda *_: False)
+    assert any(planned.run_seed(seed).mistakes for seed in range(2, 30, 3))
+
+
+def test_an_overlooked_link_is_caught(monkeypatch):
+    monkeypatch.setattr(connections, "find_broken_links", lambda _: [])
+    seeds = range(faulty.KINDS.index("cut_link"), 100, len(faulty.KINDS))
+    assert any(faulty.run_seed(seed).mistakes for seed in seeds)
