@@ -56,6 +56,7 @@ nav:
       - testing.md
   - Run:
       - operating.md
+      - health.md
       - tls.md
       - agent.md
       - upgrading.md

@@ -233,13 +233,21 @@ class Admin:
         if view is None:
             # an error makes Prometheus keep its targets, while an empty list would drop them
             return await self.members(request)
-        if unknown := query.keys() - {"key", "port"}:
-            return _error_response(400, f"unknown parameter {min(unknown)!r}: expected key or port")
+        if unknown := query.keys() - {"key", "port", "sick"}:
+            return _error_response(400, f"unknown parameter {min(unknown)!r}: expected key, port or sick")
+        if (sick := query.get("sick", "skip")) not in ("skip", "include"):
+            return _error_response(400, f"invalid value {sick!r} for sick: expected skip or include")
         port = query.get("port", str((request.scope.get("server") or ("", 0))[1] or 0))
         if not (port.isascii() and port.isdigit() and len(port) <= 5 and int(port) <= 65535):
             return _error_response(400, f"invalid port {port!r}: expected 0 to 65535")
         return JSONResponse(
-            scrape_targets(view, query.get("key", METRICS_KEY), int(port), self._member.endpoint)
+            scrape_targets(
+                view,
+                query.get("key", METRICS_KEY),
+                int(port),
+                self._member.endpoint,
+                with_sick=sick == "include",
+            )
         )
 
     async def live(self, request: Request) -> Response:
@@ -357,6 +365,7 @@ class Admin:
                     "node_id": str(m.node_id),
                     "votes": m.votes,
                     "metadata": dict(m.metadata),
+                    **({"sick": m.sick} if m.sick else {}),
                 }
                 for m in view.members
             ],

@@ -18,6 +18,7 @@ from rapid.settings import Settings
 if TYPE_CHECKING:
     from rapid.cluster import Cluster
     from rapid.discovery import SeedProvider
+    from rapid.runtime.sickness import SelfCheck
     from rapid.transport.tls import TLS
 
 SEEDS = ("seeds", "seed_dns", "seed_srv", "seed_file", "seed_command", "seed_directory", "seed_kubernetes")
@@ -65,6 +66,11 @@ class AgentConfig:
     tls_mutual: bool = True
     tls_verify_address: bool = False
     tls_server_name: str | None = None
+    self_check: str | None = field(default=None, repr=False)
+    self_check_interval: str | None = None
+    self_check_timeout: str | None = None
+    self_check_failures: int | None = None
+    self_check_passes: int | None = None
     admin: str | None = None
     admin_token: str | None = field(default=None, repr=False)
     placement: str | None = None
@@ -92,6 +98,7 @@ class AgentConfig:
             cluster_name=self.cluster_name,
             state=self.state,
             tls=self.tls(),
+            self_check=self._self_check(),
         )
 
     def admin_at(self) -> Endpoint | None:
@@ -116,6 +123,23 @@ class AgentConfig:
             except ValueError as problem:
                 raise SettingsError("settings.base" if name == "base" else name, str(problem)) from None
         return BASES[str(changes.pop("base", "lan"))](**changes)
+
+    def _self_check(self) -> SelfCheck | None:
+        names = ("interval", "timeout", "failures", "passes")
+        timing = {name: value for name in names if (value := getattr(self, f"self_check_{name}")) is not None}
+        if self.self_check is None:
+            if timing:
+                raise SettingsError(f"self_check_{min(timing)}", "no effect without self_check; give its URL")
+            return None
+        from rapid.agent.url_check import UrlCheck
+        from rapid.runtime.sickness import SelfCheck
+
+        request = UrlCheck(self.self_check)
+        try:
+            check: SelfCheck = SelfCheck(lambda: request(check.timeout), **timing)
+        except SettingsError as error:
+            raise SettingsError(f"self_check_{error.field}", error.problem) from None
+        return check
 
     def _advertise(self) -> Endpoint | str | None:
         if self.advertise is None or self.advertise.lower() == "auto":

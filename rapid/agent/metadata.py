@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from rapid.overlay.member import SENDER_KEY, SICK
 from rapid.protocol.lease.offers import IDLE
 
 
 def without_marks(metadata: Mapping[str, str]) -> dict[str, str]:
-    """Return the metadata to show to people."""
-    return {key: value for key, value in metadata.items() if key not in IDLE}
+    """Return the metadata to show to people. The reason of a sick member stays."""
+    return {
+        key: value
+        for key, value in metadata.items()
+        if key not in IDLE and (key, value) != (SENDER_KEY, SICK)
+    }

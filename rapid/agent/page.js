@@ -86,6 +86,7 @@ async function refresh() {
       view.members.forEach((member, index) => {
         member.index = index;
         delete member.metadata[IDLE_MARK];
+        if (member.sick) delete member.metadata["rapid.sender"];  // "rapid.sick" shows the reason
       });
       answered = true;
       view.someVote = view.members.some(member => !member.votes);  // voters are marked only if some members do not vote

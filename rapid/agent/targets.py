@@ -14,8 +14,10 @@ METRICS_KEY = "metrics"
 """The metadata key under which a member publishes the port or address of its metrics."""
 
 
-def scrape_targets(view: View, key: str, port: int, me: Endpoint) -> list[dict[str, Any]]:
-    """Return a target group for each member.
+def scrape_targets(
+    view: View, key: str, port: int, me: Endpoint, *, with_sick: bool = False
+) -> list[dict[str, Any]]:
+    """Return a target group for each member; for a sick one only ``with_sick``.
 
     A member without an address under ``key`` is listed at ``port`` of its host, or left out if that is 0.
     Members of one host then share an address, which is listed once: for the member that publishes it, or else
@@ -33,7 +35,7 @@ def scrape_targets(view: View, key: str, port: int, me: Endpoint) -> list[dict[s
         for name, value in without_marks(member.metadata).items():
             # one invalid label name would make Prometheus reject the whole list
             labels["metadata_" + re.sub(r"[^A-Za-z0-9_]", "_", name)] = value
-        if address.port:
+        if address.port and (with_sick or not member.sick):
             prefixed = {f"__meta_rapid_{name}": value for name, value in labels.items()}
             groups.setdefault(address, {"targets": [str(address)], "labels": prefixed})
     return list(groups.values())

@@ -99,6 +99,15 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
         help="the seeds list all replicas that may run: continue without voters that stay unlisted",
     )
     option("--witness-wait", metavar="SECONDS", help="how long a voter must stay unlisted (14)")
+    option(
+        "--self-check",
+        metavar="URL",
+        help="be sick while a GET of this URL gives no 2xx status: keep the vote, get no work or requests",
+    )
+    option("--self-check-interval", metavar="SECONDS", help="the time between these checks (2)")
+    option("--self-check-timeout", metavar="SECONDS", help="the time that one may take (half the interval)")
+    option("--self-check-failures", metavar="N", help="failures in a row that make the member sick (2)")
+    option("--self-check-passes", metavar="N", help="passes in a row that make it well again (2)")
     option("--cluster-id", metavar="HEX", help="join only the cluster with this id")
     option("--cluster-name", metavar="NAME", help="join only processes with the same name")
     option(
