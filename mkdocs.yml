@@ -56,6 +56,7 @@ nav:
       - testing.md
   - Run:
       - operating.md
+      - status.md
       - health.md
       - tls.md
       - agent.md

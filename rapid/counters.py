@@ -95,7 +95,7 @@ COUNTERS: Final[dict[str, str]] = {
     "name_lookups": "Host names of peers that were looked up.",
     "name_lookups_delayed": "Host names that had to wait because too many were being looked up.",
     "seed_lookups_failed": "Failed calls of the seed provider, and seeds whose name did not resolve.",
-    "handshakes": "TLS handshakes that peers began with this member.",
+    "handshakes": "Connections that this member accepted for a TLS handshake, including TCP probes.",
     "handshakes_failed": "TLS handshakes that this member began and that failed.",
     "certificates_reloaded": "Times that new certificate files came into use.",
     "certificates_rejected": "Times that new certificate files were invalid and the last good ones stayed.",

@@ -1,4 +1,4 @@
-"""Describes a member for ``rapid status``. docs/operating.md lists the keys, and releases only add some."""
+"""Describes a member for ``rapid status``. docs/status.md lists the keys, and releases only add some."""
 
 from __future__ import annotations
 
