@@ -8,6 +8,8 @@ import time
 
 from rapid.testing import VirtualNetwork
 
+from .flapping import run_flapping
+from .platforms import PLATFORMS
 from .world import choose_event, run_lifecycle
 
 
@@ -17,6 +19,8 @@ def main():
     parser.add_argument(
         "--defaults", action="store_true", help="no witness and no handler; planned events only"
     )
+    parser.add_argument("--platform", choices=PLATFORMS, default="dns", help="the source of the list")
+    parser.add_argument("--flapping", action="store_true", help="partitions with the worst answers instead")
     parser.add_argument("--timeline", action="store_true", help="print what happened")
     arguments = parser.parse_args()
     first, _, last = arguments.seeds.partition("-")
@@ -25,10 +29,14 @@ def main():
     for seed in seeds:
         network = VirtualNetwork(seed=seed)
         try:
-            run_lifecycle(seed, witness=witness, network=network)
+            if arguments.flapping:
+                run_flapping(seed, network)
+            else:
+                run_lifecycle(seed, witness=witness, network=network, platform=arguments.platform)
         except Exception as error:
             failed += 1
-            print(f"seed {seed}, {choose_event(seed, witness=witness).__name__}: {error!r}", flush=True)
+            event = "flapping" if arguments.flapping else choose_event(seed, witness=witness).__name__
+            print(f"seed {seed}, {event}: {error!r}", flush=True)
         if (seed + 1) % 100 == 0:
             print(f"up to seed {seed}: {failed} failed", flush=True)
         if arguments.timeline:

@@ -33,6 +33,7 @@ class Pod:
     is_dropped: bool = False
     """Whether the platform has given up on its host."""
     is_killed: bool = False
+    exits: int = 0
     changes: list = field(default_factory=list)
 
     @property
@@ -49,6 +50,10 @@ class Deployment:
             publishes addresses that are not ready.
         handles_sigterm: Whether its program ends its block at SIGTERM.
     """
+
+    witness_wait = None
+    delay = 0.0
+    """The seconds that caches, and a wait above the default, add to a recovery."""
 
     def __init__(self, network: VirtualNetwork, *, witness=True, handles_sigterm=False):
         self.network, self.random = network, network.random
@@ -155,6 +160,7 @@ class Deployment:
         return is_agreed and all(status.is_ready for status in statuses) and self.is_working()
 
     async def wait(self, condition, seconds, problem):
+        seconds += self.delay
         deadline = self.network.now + seconds
         while not condition():
             assert self.network.now < deadline, f"{problem} after {seconds:g} s: {self._describe()}"
@@ -169,6 +175,9 @@ class Deployment:
 
     # the pods' program
 
+    def create_witness(self, look_up):
+        return rapid.discovery.witness(look_up, wait=self.witness_wait)
+
     async def _main(self, pod):
         async def work(shard, token):
             other = self.find_workers().get(shard)
@@ -182,11 +191,10 @@ class Deployment:
             if pod.is_cut_off:
                 await asyncio.sleep(LOOKUP_TIMEOUT)
                 raise OSError("the name service does not answer")
-            as_of = self.network.now - self.random.uniform(0, self.lag)
-            addresses = next(listed for at, listed in reversed(self._lists) if at <= as_of)
+            addresses = await self.answer(pod)
             return addresses if self.distort is None else self.distort(pod, addresses)
 
-        seeds = rapid.discovery.witness(look_up) if self.has_witness else look_up
+        seeds = self.create_witness(look_up) if self.has_witness else look_up
         pod.cluster = cluster = rapid.Cluster(pod.address, seeds=seeds, cluster_name="shop")
         cluster.subscribe(pod.changes.append)
         async with cluster:
@@ -203,6 +211,10 @@ class Deployment:
 
     # the platform
 
+    async def answer(self, pod):
+        as_of = self.network.now - self.random.uniform(0, self.lag)
+        return next(listed for at, listed in reversed(self._lists) if at <= as_of)
+
     async def _keep_running(self, pod):
         await asyncio.sleep(self.random.uniform(1, 5))
         backoff = 0.0
@@ -213,7 +225,7 @@ class Deployment:
             if not pod.is_cut_off:
                 self.set_listed(pod, pod.is_running or not self.has_witness)
             await asyncio.wait([pod.program])
-            pod.joined_at = inf
+            pod.joined_at, pod.exits = inf, pod.exits + 1
             error = None if pod.program.cancelled() else pod.program.exception()
             if not isinstance(error, KeyError | rapid.JoinError | None):
                 self._fail(error)

@@ -7,7 +7,7 @@ RESUMES_WITHIN = 30.0
 
 
 async def roll_out(service):
-    old = await service.roll_out()
+    old = await service.roll_out(seconds=200 + service.delay)
     assert not old, "the rollout is stuck"
 
 

@@ -21,3 +21,10 @@ def test_one_replica_heals_with_default_settings(seed):
 @pytest.mark.parametrize("seed", range(60))
 def test_any_lifecycle_heals(seed, witness):
     run_lifecycle(seed, witness=witness)
+
+
+@pytest.mark.verify
+@pytest.mark.parametrize("platform", ["api", "cache", "caches"])
+@pytest.mark.parametrize("seed", range(len(events.ALL)))
+def test_each_event_heals_on_the_other_platforms(seed, platform):
+    run_lifecycle(seed, platform=platform)

@@ -5,7 +5,7 @@ import asyncio
 from rapid.testing import VirtualNetwork
 
 from . import events
-from .deployment import Deployment
+from .platforms import PLATFORMS
 
 
 def choose_event(seed, *, witness=True):
@@ -13,12 +13,14 @@ def choose_event(seed, *, witness=True):
     return choices[seed % len(choices)]
 
 
-def run_lifecycle(seed, *, witness=True, replicas=None, network=None):
+def run_lifecycle(seed, *, witness=True, replicas=None, network=None, platform="dns"):
     """Run the lifecycle of a seed. Without a ``witness`` the program has default settings and no handler."""
 
     async def main(network):
         random = network.random
-        service = Deployment(network, witness=witness, handles_sigterm=witness and random.random() < 0.5)
+        service = PLATFORMS[platform](
+            network, witness=witness, handles_sigterm=witness and random.random() < 0.5
+        )
         # small services are both the most fragile and the cheapest
         service.scale(replicas or min(random.randint(1, 10), random.choice((2, 4, 10))))
         event = choose_event(seed, witness=witness)
