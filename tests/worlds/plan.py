@@ -61,6 +61,8 @@ class Plan:
     drift: float
     works: tuple[Work, ...]
     schedules: tuple[Schedule, ...]
+    checks: bool = False
+    """Whether the members check themselves."""
 
     def work(self, name):
         return next(work for work in self.works if work.name == name)
@@ -132,7 +134,9 @@ def draw_plan(random: Random) -> Plan:
         works=tuple(works),
         schedules=tuple(schedules),
     )
-    return replace(plan, works=tuple(_draw_body(work, random) for work in works))
+    return replace(
+        plan, works=tuple(_draw_body(work, random) for work in works), checks=random.random() < 0.25
+    )
 
 
 def _draw_body(work, random):

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import rapid
 from rapid.protocol.lease import own_lease, ownership
 from rapid.protocol.lease.drift import at_least
+from rapid.runtime.announcer import Announcer
 from rapid.scheduling import block as schedule
 from rapid.transport.calls import Calls
 from rapid.work import guard
@@ -37,6 +38,11 @@ def hand_off_time_is_ignored(plant):
 def hands_off_while_it_works(plant):
     """Hand-off: the item is passed on before its work has ended."""
     before(plant, HandOff, "run", lambda handoff, term, _: handoff._transfers.send(term))
+
+
+def sickness_is_not_announced(plant):
+    """A member that fails its self-check keeps its work."""
+    plant.setattr(Announcer, "set_sick", lambda *_: None)
 
 
 def kept_items_are_denied(plant):
@@ -138,6 +144,7 @@ PLANTED = [
     Planted(hand_off_time_is_ignored, "one owner", ["end_the_slowest"], has_long_drain),
     Planted(kept_items_are_denied, "one owner", ["end_the_slowest"], has_long_drain),
     Planted(hands_off_while_it_works, "one owner", ["re_enter"], lambda plan: plan.works[0].drain),
+    Planted(sickness_is_not_announced, "sick members rest", ["fall_sick"], lambda plan: plan.checks),
     Planted(state_is_dropped, "state arrives", ["replace"]),
     Planted(an_earlier_state_is_sent, "stale state", ["re_enter", "re_enter"]),
     Planted(transfers_dawdle, "calls wait briefly", ["replace"], lambda plan: not plan.works[0].drain),

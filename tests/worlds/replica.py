@@ -26,7 +26,7 @@ class Replica:
         self.network, self.ledger, self.plan = world.network, world.ledger, world.plan
         self.name, self.cluster = self.network.name(host), None
         self.blocks, self.callers, self.terms = {}, {}, {}
-        self.is_settled = self.is_leaving = False
+        self.is_settled = self.is_leaving = self.is_broken = False
         self.stopped_until = self.slept_until = -inf
         self._entered = {}
         self._leave = asyncio.Event()
@@ -78,7 +78,12 @@ class Replica:
         world, plan = self.world, self.plan
         state = world.folder / str(self) if plan.durable and self.works else None
         cluster = rapid.Cluster(
-            self.host, seeds=world.seeds, settings=self.network.settings, state=state, votes=self.works
+            self.host,
+            seeds=world.seeds,
+            settings=self.network.settings,
+            state=state,
+            votes=self.works,
+            self_check=(lambda: not self.is_broken) if plan.checks else None,
         )
         specs = [*plan.works, *plan.schedules] if self.works else []
         async with cluster, AsyncExitStack() as callers:

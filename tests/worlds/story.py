@@ -33,6 +33,7 @@ class Story:
             self.change_during_a_move: 4,
             self.hand_to_a_newcomer: 2,
             self.jump: 2 if self.plan.schedules else 0,
+            self.fall_sick: 15 if self.plan.checks else 0,
             self.crash: 5,
             self.cut_off: 3,
             self.suspend: 2,
@@ -145,6 +146,32 @@ class Story:
         await replica.exit(work)
         for other in (replica, *rest):
             await other.enter(work)
+
+    async def fall_sick(self, replica):
+        """A member fails its self-check, often beside another change. All its work must go to the others."""
+        world, other = self.world, self._other(replica)
+        self.network.note(f"{replica} breaks")
+        replica.is_broken = True
+        await world.wait(
+            lambda: other.cluster.view.member(replica.host).sick,
+            "sick members rest",
+            f"{replica} is not marked",
+            5.5,
+        )
+        if self.random.random() < 0.5:
+            await self.random.choice([self.re_enter, self.update])(self.random.choice([replica, other]))
+
+        def runs_elsewhere(item):
+            running = [one for one in world.workers if item in one.terms and one.terms[item].functions]
+            return running and replica not in running
+
+        if self.random.random() < 0.7:  # otherwise it recovers during the move
+            items = [item for work in self.plan.works for item in work.items]
+            await world.wait(
+                lambda: all(map(runs_elsewhere, items)), "sick members rest", f"{replica} keeps its work"
+            )
+        replica.is_broken = False
+        await world.wait(lambda: not replica.cluster.me.sick, "work resumes", f"{replica} stays sick")
 
     async def jump(self, replica):
         """The wall clock of a schedule's owner is wrong for a while."""

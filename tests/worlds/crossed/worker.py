@@ -27,7 +27,20 @@ class Worker:
     def __str__(self):
         return self.name
 
+    async def _check(self):
+        if self.world.network.now >= self.world.broken_until[self.address]:
+            return True
+        await self._pause(0, 0, 60)  # some checks hang
+        return False
+
+    def _require_health(self, token):
+        view = self.cluster.view
+        if view.token == token and view.member(self.address).sick:
+            self.oracle.violate("sick members rest", f"{self} begins work in view {view.version}")
+
     async def run(self, **options):
+        if self.world.plan.checks:
+            options["self_check"] = rapid.SelfCheck(self._check, interval=0.5)
         async with rapid.Cluster(self.address, **options) as self.cluster, asyncio.TaskGroup() as tasks:
             for kind in BLOCKS:
                 tasks.create_task(self._keep(kind))
@@ -75,6 +88,7 @@ class Worker:
     # exclusive work
 
     async def _lead(self, token):
+        self._require_health(token)
         turn, _ = self.oracle.begin("singleton", self, token)
         while True:
             await asyncio.sleep(0.5)
@@ -92,6 +106,7 @@ class Worker:
         self.oracle.restore(self.turns[shard], before, state)
 
     async def _consume(self, shard, token):
+        self._require_health(token)
         self.oracle.step(turn := self.turns[shard], resumes=True)
         while True:
             await asyncio.sleep(0.9)

@@ -33,6 +33,7 @@ class Plan:
     even: bool
     at_least_once: bool
     eager: bool
+    checks: bool
 
 
 def draw_plan(random: Random) -> Plan:
@@ -52,6 +53,7 @@ def draw_plan(random: Random) -> Plan:
         even=random.random() < 0.5,
         at_least_once=random.random() < 0.3,
         eager=random.random() < 0.5 and sys.version_info >= (3, 12),
+        checks=random.random() < 0.5,
     )
 
 
@@ -61,6 +63,8 @@ class World:
         self.oracle = Oracle(network, plan)
         self.addresses = [network.address() for _ in range(plan.members)]
         self.workers, self.starts = {}, Counter()
+        self.broken_until = dict.fromkeys(self.addresses, 0.0)
+        """Until when the self-check of each host fails, also in a new process."""
         self.is_busy, self.has_healed = True, False
 
     async def run(self):
@@ -70,6 +74,8 @@ class World:
             network.launch(self._run_program, address)
         await self._expect(self._is_whole, "the blocks are not entered")
         own = dict.fromkeys([self.re_enter, self.cancel_block, self.update], 2)
+        if plan.checks:
+            own |= {self.fall_sick: 5, self.all_fall_sick: 1}
         await network.inject_faults(
             FAULTY, kinds=KINDS | own, intensity=plan.intensity, keep_quorum=plan.keep_quorum, recovery=150
         )
@@ -106,6 +112,13 @@ class World:
 
         if self.network.status(address) and (cluster := self.workers[address].cluster):
             await asyncio.wait([self.network.spawn(address, update(cluster))])
+
+    async def fall_sick(self, address, seconds):
+        self.broken_until[address] = max(self.broken_until[address], self.network.now + seconds)
+        await asyncio.sleep(seconds)
+
+    async def all_fall_sick(self, address, seconds):
+        await asyncio.gather(*(self.fall_sick(one, seconds) for one in self.addresses))
 
     # progress
 
