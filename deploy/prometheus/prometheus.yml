@@ -10,8 +10,8 @@ scrape_configs:
   - job_name: rapid
     # Each agent lists all members of its view. Name several, so that discovery survives the loss of one.
     http_sd_configs:
-      - {url: "http://10.0.0.1:7480/targets", refresh_interval: 15s}
-      - {url: "http://10.0.0.2:7480/targets", refresh_interval: 15s}
-      - {url: "http://10.0.0.3:7480/targets", refresh_interval: 15s}
+      - {url: "http://10.0.0.1:7480/targets?sick=include", refresh_interval: 15s}
+      - {url: "http://10.0.0.2:7480/targets?sick=include", refresh_interval: 15s}
+      - {url: "http://10.0.0.3:7480/targets?sick=include", refresh_interval: 15s}
     relabel_configs:
       - {source_labels: [__meta_rapid_endpoint], target_label: member}

@@ -69,3 +69,16 @@ def test_the_recipes_of_the_guide_follow_a_gap():
         assert reloaded[-1] == voters[0].view
 
     VirtualNetwork().run(main)
+
+
+def test_the_balancer_of_the_guide_skips_a_sick_backend():
+    async def main(network):
+        is_well = True
+        await network.add(metadata={"url": "a"})
+        await network.add(metadata={"url": "b"}, self_check=lambda: is_well)
+        balancer = define("docs/membership.md", "Balancer")(await network.add(votes=False))
+        for is_well in (False, True):
+            await asyncio.sleep(5)
+            assert {balancer.pick() for _ in range(4)} == ({"a", "b"} if is_well else {"a"})
+
+    VirtualNetwork().run(main)

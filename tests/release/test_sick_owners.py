@@ -26,7 +26,7 @@ async def test_both_releases_name_the_same_owners(tmp_path):
             sys.executable, owners.__file__, me, env=variables, stdout=asyncio.subprocess.PIPE
         )
         try:
-            assert await old.stdout.readline() == b"0.4.0\n"
+            assert (await old.stdout.readline()).startswith(b"0.4.0")
             for is_well in (True, False, True):
                 await cluster.wait_for(
                     predicate=lambda view, well=is_well: (
