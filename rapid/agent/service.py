@@ -66,7 +66,8 @@ class AgentService(MemberControl):
                 at = await stack.enter_async_context(self._admin(self, self._record, self._events))
                 self._report(now("admin", url=f"http://{at}/"))
                 feed = self._cluster._feed
-                feed.admin_url = None if is_wildcard(at.host) else f"http://{at}/"
+                loopback = "[::1]" if ":" in at.host else "127.0.0.1"
+                feed.admin_url = f"http://{loopback}:{at.port}/" if is_wildcard(at.host) else f"http://{at}/"
                 feed.journal.listeners.append(partial(_forward_alert, loop, self._recorder.alerted))
             # the streams must end before the server waits for them
             stack.callback(self._events.close)
