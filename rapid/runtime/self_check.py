@@ -43,7 +43,7 @@ JOIN_PATIENCE = 5.0
 _IN_PROGRESS = r"seed \S+ is not in a cluster yet|cluster \w+ has not admitted this process yet$"
 """The reasons that a joiner also has when many processes start together."""
 _NO_SEED = r"no seed answered|seed \S+ (cannot be reached|does not answer)"
-"""The reasons that it also has while the list of a provider lags behind a rollout."""
+"""The reasons that it also has while the list of a witness lags behind a rollout."""
 UNREACHABLE_AFTER = 8
 """Probe intervals for which connections to a member must fail. A member that has failed is removed sooner."""
 BLOCKED_AFTER = 10
@@ -214,7 +214,7 @@ class SelfCheck:
             self._lifecycle.still_without_quorum(self._explain_lost_quorum())
         elif not self.feed.journal.evictions and (problem := self.join_problem()) is not None:
             self.feed.delay = problem
-            may_lag = callable(self.options.seeds) and re.match(_NO_SEED, problem)
+            may_lag = self.options.witness_wait is not None and re.match(_NO_SEED, problem)
             if not (may_lag or re.match(_IN_PROGRESS, problem)):  # the node warns after `join_warning`
                 self._lifecycle.still_joining(JOIN_PATIENCE, problem)
 

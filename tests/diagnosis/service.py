@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import dataclass, field
 
 import rapid
+from rapid.transport.status_client import Failure
 
 
 async def idle(*_):
@@ -61,4 +62,7 @@ class Verdict:
         self.mistakes += judge(*await operator.examine(address))
         self.runs += 1
         if looking:
-            self.mistakes_of_baseline += judge(answers := await looking, baseline(answers))
+            for answer in (answers := await looking):
+                if answer.failure is Failure.CLOSED:  # as 0.4.0 has classified it
+                    answer.failure = Failure.TLS
+            self.mistakes_of_baseline += judge(answers, baseline(answers))
