@@ -17,10 +17,11 @@ import pytest
 from cryptography import x509
 from structlog.testing import capture_logs
 
-from rapid import TLS, Cluster, Endpoint, JoinError, Settings, SettingsError, TLSError
+from rapid import TLS, Cluster, Endpoint, Settings, SettingsError, TLSError
 from rapid.transport.credentials import Credentials
 from rapid.transport.secret import list_doubts, parse_secrets
 from rapid.transport.tls import Material, load
+from tests.support.joining import fail_to_join
 from tests.support.library_loop import on_library_loop
 from tests.support.processes import run_command, run_python
 from tests.support.waiting import until
@@ -65,8 +66,9 @@ async def test_members_in_the_middle_of_a_rotation_form_one_cluster():
 async def test_a_process_without_the_secret_stays_out_and_is_told_why(secrets, told):
     async with AsyncExitStack() as stack:
         seed = await start(stack, TLS.from_secret(OLD))
-        with pytest.raises(JoinError, match=told):
-            await start(stack, TLS.from_secret(*secrets) if secrets else None, seed, join_timeout=1.5)
+        await fail_to_join(
+            HERE, told, seeds=[seed.endpoint], tls=TLS.from_secret(*secrets) if secrets else None
+        )
         assert (seed.view.size, seed.stats.get("streams_accepted", 0)) == (1, 0)
 
 
