@@ -37,19 +37,26 @@ class Body:
         task.add_done_callback(self._report_orphan)
 
     async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> bool:
-        """Swallow the guard's cancellations, unless the task has others too."""
+        """Wait for the rest of the work. Swallow the guard's cancellations, unless the task has others."""
         assert self._running is not None, "it was entered"
         (guard, watch), self._running = self._running, None
         guard.leave(watch)
         watch.task.remove_done_callback(self._report_orphan)
         for _ in range(min(watch.cancellations, watch.task.cancelling() - self._others)):
             watch.task.uncancel()
+        interruption = None
         try:
             while kind is not GeneratorExit and (tasks := guard.end_tasks()):
-                await asyncio.wait(tasks)
+                try:
+                    await asyncio.wait(tasks)
+                except asyncio.CancelledError as error:  # it hurries the tasks, but must not free the lock
+                    interruption = error
+                    for task in tasks:
+                        task.cancel()
         finally:
-            # many bodies start a task that needs no lock, so only a lost lock has strays
-            guard.close(watch_strays=self._held.stop.is_set())
+            guard.close()
+        if interruption is not None:
+            raise interruption
         is_cancelled = kind is not None and issubclass(kind, asyncio.CancelledError)
         return is_cancelled and watch.is_cancelled and watch.task.cancelling() <= self._others
 
@@ -58,8 +65,8 @@ class Body:
         if self._running is not None and self._held.stop.is_set():
             guard, watch = self._running
             if not watch.is_cancelled:
-                guard.cancel(watch)
                 guard.stop()
+                guard.cancel(watch)
 
     def _report_orphan(self, task: Task) -> None:
         """Warn that the body runs in another task, as after ``wait_for(stack.enter_async_context(...))``."""
@@ -90,4 +97,5 @@ class Body:
         self._service.claims.report_overrun(self._claim)
 
     def report_stray(self, task: Task, created_at: str) -> None:
-        self._service.report_stray(self._claim, task, created_at)
+        if self._held.stop.is_set():  # many bodies start a task that needs no lock
+            self._service.report_stray(self._claim, task, created_at)

@@ -8,23 +8,23 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
 
 from rapid.runtime.services.lease import Lease
 from rapid.work import steps
 from rapid.work.steps import Result, Step, Task, guards
 
-CANCELLATION_TURNS = 8
-"""Turns of the event loop in which a cancellation reaches a task from its parent."""
+UNWINDING_TURNS = 32
+"""Turns of the event loop that cancelled work gets beyond its deadline. Each task group needs three."""
 REPEATED_AT_ONCE = 3
 SHORTEST_PAUSE = 0.01
 LONGEST_PAUSE = 1.0
 """Seconds between the further cancellations of a task that swallows them all. Each gives it a step."""
 
 
-class Work(Protocol):
-    """The work that a guard watches."""
+class Owner(Protocol):
+    """The term or lock whose work a guard watches."""
 
     @property
     def duration(self) -> float:
@@ -35,7 +35,7 @@ class Work(Protocol):
         """The seconds that the work gets to end, when it learns too late that its lease is over."""
 
     def lapse(self) -> None:
-        """Cancel the work's functions and call :meth:`Guard.stop`, because the lease is over."""
+        """Call :meth:`Guard.stop` and cancel the work's functions, because the lease is over."""
 
     def report_overrun(self) -> None: ...
 
@@ -46,26 +46,23 @@ class Watch:
     """What a guard knows of one task. The defaults are in the class, because each call makes a watch."""
 
     is_function: bool = False
-    """Whether it runs a function of the work. Any other task may serve the whole process."""
     must_end: bool = False
-    """Whether it ends with the lease although nobody may wait for it."""
-    parent: Task | None = None
+    """Whether it ends with the work, even if no cancellation reaches it then."""
     created_at: str = "unknown"
+    group: asyncio.TaskGroup | None = None
     is_clean_up: bool = False
     """Whether a clean-up has created it, as for ``asyncio.shield()``."""
     handled_before: BaseException | None = None
-    requests: int = 0
-    """Its ``cancelling()`` from before the work was stopped."""
     is_cancelled: bool = False
+    is_ahead: bool = False
+    """Whether the guard has cancelled it before its parent could, which must not interrupt its clean-up."""
     cancellations: int = 0
     """How often the guard has cancelled it."""
     has_heard: bool = False
     """Whether it has taken a step since it was last cancelled."""
     swallowed: int = 0
     """How many cancellations it was found to have swallowed."""
-    may_step: bool = False
     held_step: Step | None = None
-    is_reported: bool = False
 
     def __init__(self, task: Task) -> None:
         self.task = task
@@ -86,14 +83,14 @@ class Watch:
 class Guard:
     """Watches the functions that run under one lease, and all tasks that they start.
 
-    Once the lease is over, a function that is not cleaning up is cancelled before each step, and again
-    whenever it swallows that. The steps of other tasks are held until the functions have ended, for one lease
-    at most. A task that the work waits for gets the cancellation meanwhile, and is then treated like a
-    function. Any other one is a *stray*, like the sender of a client library, and goes on.
+    The *work* is the functions, and those of the tasks that the work cancels. Once the lease is over, work
+    that is not cleaning up is cancelled before each step, and again whenever it swallows that. Other tasks
+    are held, for one lease at most, because the cancellation may be on its way to them. When the work has
+    ended, the guard reports the remaining tasks as *strays*, and forgets them.
 
     Args:
         lease: The lease. A renewal does not revive a guard that has seen its end.
-        work: Takes the reports.
+        owner: Takes the reports.
         cancel_tasks: Whether to cancel strays.
 
     Raises:
@@ -105,102 +102,120 @@ class Guard:
     """Whether the rule is in force."""
     is_replaced = False
     """Whether the work starts anew under another guard, so that no renewal counts for this one."""
-    _is_stopped = _is_closed = _is_holding = _has_overrun = _insists = False
-    _is_active = True
-    _functions = _turns = 0
+    is_closed = is_cancelling = False
+    _is_ending = False
+    """Whether the last function has ended."""
+    _is_stopped = _insists = _has_overrun = _is_settling = _has_held_enough = _has_taps = False
     _deadline: asyncio.TimerHandle | None = None
     _hold_limit: asyncio.TimerHandle | None = None
 
-    def __init__(self, lease: Lease, work: Work, *, cancel_tasks: bool) -> None:
+    def __init__(self, lease: Lease, owner: Owner, *, cancel_tasks: bool) -> None:
         self._lease = lease
-        self._work = work
+        self._owner = owner
         self._cancel_tasks = cancel_tasks
         self._loop = asyncio.get_running_loop()
         steps.intercept_steps(self._loop)
-        self._watches: dict[Task, Watch] = {}
+        self._work: dict[Task, Watch] = {}
+        self._others: dict[Task, Watch] = {}
 
     @property
-    def has_lease(self) -> bool:
-        return not self._is_closed and self._lease.valid
+    def allows_eager_start(self) -> bool:
+        return self.is_closed or (not (self.is_over or self._is_ending) and self._lease.valid)
 
-    # for the work
+    @property
+    def has_tasks(self) -> bool:
+        return bool(self._others) or not all(watch.is_function for watch in self._work.values())
+
+    # for the owner
 
     def enter(self, task: Task) -> Watch:
         """Guard the present task as a function, until :meth:`leave`."""
-        watch = self._watches[task] = Watch(task)
+        watch = self._work[task] = Watch(task)
         watch.is_function, watch.handled_before = True, sys.exception()
-        self._functions += 1
-        guards.set((*guards.get(), self))
+        found = guards.get()
+        guards.set((*(guard for guard in found if not guard.is_closed), self) if found else (self,))
         return watch
 
     def leave(self, watch: Watch) -> None:
         # not by a token: locks may be released in any order, and a dropped coroutine ends in any context
         found = guards.get()
         guards.set(() if found == (self,) else tuple(guard for guard in found if guard is not self))
-        if self._watches.pop(watch.task, None):
-            self._functions -= 1
-        if self._is_holding and not self._loop.is_closed():
-            self._release_soon()
+        self._work.pop(watch.task, None)
+        if self._has_taps:
+            steps.untap(watch.task, self)
+        if self.is_over:
+            self._settle_soon()
 
     def cancel(self, watch: Watch) -> None:
         watch.is_cancelled, watch.has_heard = True, False
         watch.cancellations += watch.task.cancel()
 
     def stop(self, *, insists: bool = False) -> None:
-        """Take note that the functions were cancelled. They have until the end of the lease.
+        """Take note that the functions are about to be cancelled. They have until the end of the lease.
 
         With ``insists``, a renewal gives more time to a clean-up, but not to a swallowed cancellation.
         """
         self._is_stopped = True
         self._insists |= insists
-        for watch in self._watches.values():
-            watch.is_cancelled |= watch.is_function
-        if self._deadline is None and self._watches:
-            seconds = self._lease.remaining or self._work.margin
+        for watch in self._work.values():
+            watch.is_cancelled = True
+            self._tap(watch.task)
+        if self._deadline is None and not self.is_closed:
+            seconds = self._lease.remaining or self._owner.margin
             self._deadline = self._loop.call_later(seconds, self._check_deadline)
 
-    def end_tasks(self) -> list[Task]:
-        """Cancel the tasks that must end with the work, whose functions have ended, and return them."""
-        if not self._watches:
-            return []
-        tasks = [task for task, watch in self._watches.items() if watch.must_end and not task.done()]
-        if tasks:
-            self.stop()
-            self._enforce()
-        return tasks
+    def list_work(self) -> list[Task]:
+        return [task for task in self._work if not task.done()]
 
-    def close(self, *, watch_strays: bool = True) -> None:
-        """End the lease, after all functions have ended."""
-        self._is_closed = self._is_stopped = True
-        self._is_active = watch_strays or self.is_over or self._cancel_tasks
-        if self._deadline is not None:
-            self._deadline.cancel()
-        if self._is_active:
-            self._enforce()
-        else:
-            self._watches.clear()
+    def end_tasks(self) -> list[Task]:
+        """Cancel the tasks that must end with the functions, which have ended. Return the remaining work."""
+        self._is_ending = True
+        if self._others:
+            self._adopt_due()
+        return self.list_work() if self._work else []
+
+    def close(self) -> None:
+        """Report the strays and let go of all tasks, because the work has ended."""
+        self.is_closed = self.is_over = True
+        for timer in filter(None, (self._deadline, self._hold_limit)):
+            timer.cancel()
+        for task in (*self._work, *self._others):
+            steps.untap(task, self)
+        strays, self._work, self._others = self._others, {}, {}
+        for task, watch in strays.items():
+            if not (task.done() or self._loop.is_closed()):
+                self._release(watch)
+                self._owner.report_stray(task, watch.created_at)
 
     def report_overrun(self) -> None:
         """Report once that the work has gone on without its lease."""
-        if not (self._has_overrun or self.has_lease):
+        if not (self._has_overrun or self._lease.valid):
             self._has_overrun = True
-            self._work.report_overrun()
+            self._owner.report_overrun()
 
     # around each step
 
     def watches(self, task: Task, *, is_being_created: bool) -> bool:
-        if not self._is_active or task.get_loop() is not self._loop:  # a context may travel to another loop
+        if task in self._work or task in self._others:
+            return True
+        if self.is_closed or task.get_loop() is not self._loop:  # a context may travel to another loop
             return False
-        if task not in self._watches:
-            creator = asyncio.current_task(self._loop) if is_being_created else None
-            if creator is task:
-                return True  # it has started eagerly, and its creator is about to show it
-            watch = self._watches[task] = Watch(task)
-            watch.must_end, watch.parent = self._cancel_tasks, creator
-            if is_being_created:
-                watch.created_at = steps.find_creator()
-            if creator is not None and (parent := self._watches.get(creator)) is not None:
-                watch.is_clean_up = parent.is_clean_up or (self._is_stopped and parent.steps_in_clean_up)
+        creator = asyncio.current_task(self._loop) if is_being_created else None
+        if creator is task:
+            return True  # it has started eagerly, and its creator is about to show it
+        parent = None if creator is None else self._work.get(creator) or self._others.get(creator)
+        if parent is None and self._is_ending:
+            return False  # such as the next request on a connection
+        watch = self._others[task] = Watch(task)
+        watch.must_end = self._cancel_tasks
+        self._tap(task)
+        if is_being_created:
+            watch.created_at, watch.group = steps.find_creator()
+        if parent is not None:
+            self._tap(parent.task)
+        if self._is_stopped or self._is_ending:
+            by_clean_up = parent is not None and (parent.is_clean_up or parent.steps_in_clean_up)
+            watch.is_clean_up = by_clean_up or self.is_cancelling
         return True
 
     def admit(self, task: Task, step: Step) -> bool:
@@ -210,86 +225,124 @@ class Guard:
             self._lapse()
         if not self.watches(task, is_being_created=False):
             return True
-        watch = self._watches[task]
-        if watch.may_step or (watch.is_clean_up and self._functions):
+        self._settle_soon()
+        if (watch := self._work.get(task)) is not None:
+            if not watch.is_cleaning_up:
+                # asyncio throws the error instead of the step. Timeouts and groups need a real cancellation
+                self.cancel(watch)
             return True
-        if not (watch.is_function or watch.has_heard) and self._is_holding:
-            self._hold(watch, step)
-            return False
-        if (watch.is_function or watch.has_heard or watch.must_end) and not watch.is_cleaning_up:
-            # asyncio throws the error instead of the step. Timeouts and task groups need a real cancellation
-            self.cancel(watch)
-        return True
+        watch = self._others[task]
+        if (watch.is_clean_up and self._work) or (self._has_held_enough and not self._is_due(watch)):
+            return True
+        watch.held_step = step
+        if self._hold_limit is None:  # a clean-up may need this task
+            self._hold_limit = self._loop.call_later(self._owner.duration, self._end_hold)
+        return False
 
     def review(self, task: Task) -> None:
-        if (watch := self._watches.get(task)) is None:
+        if (watch := self._work.get(task) or self._others.get(task)) is None:
             return
-        watch.may_step, requests = False, task.cancelling()
-        watch.requests = min(watch.requests, requests) if self._is_stopped else requests
-        was_told, watch.has_heard = watch.has_heard, watch.is_cancelled or requests > watch.requests
+        was_told, watch.has_heard = watch.has_heard, watch.is_cancelled
         if task.done():
-            del self._watches[task]
-            self._functions -= watch.is_function
-        if self.is_over:
-            self._review_without_lease(watch, was_told=was_told)
-        elif not self._lease.valid:  # the step has outlasted the lease
+            del (self._work if task in self._work else self._others)[task]
+            steps.untap(task, self)
+            if self.is_over and watch.has_heard and not (was_told or task.cancelled()):
+                self.report_overrun()  # it has finished its job instead of the cancellation
+            if self._is_ending and not self._work:
+                self._adopt_due()  # now, or a task that starts its successor would never end
+        elif watch.has_heard:
+            if self.is_over or (self._is_ending and (self._is_stopped or watch.must_end)):
+                self._repeat_if_swallowed(watch)
+            elif not (self._is_stopped or watch.is_cleaning_up):  # the work has only interrupted it
+                watch.is_cancelled = watch.has_heard = False
+                self._others[task] = self._work.pop(task)
+        if not (self.is_over or self._lease.valid):  # the step has outlasted the lease
             self._lapse()
             self.report_overrun()
 
     def review_first_step(self) -> None:
         """Do the same after the step that has called :meth:`enter`, which has not passed the guard."""
-        if self._functions and not (self.is_over or self._lease.valid):
+        if self._work and not (self.is_over or self._lease.valid):
             self._lapse()
             self.report_overrun()
+
+    # which tasks are the work
+
+    def pass_cancellation(self, task: Task, cancel: Callable[[], bool]) -> bool:
+        watch = self._work.get(task) or self._others[task]
+        is_by_work = self.is_cancelling or asyncio.current_task(self._loop) in self._work
+        if is_by_work and watch.is_ahead and watch.is_cleaning_up:
+            watch.is_ahead = False
+            return True
+        if task in self._others and (is_by_work or self._is_in_cancelled_group(watch)):
+            watch.must_end |= self.is_cancelling  # the work was awaiting it
+            self._adopt(watch)
+        return self.run_cancelling(cancel) if task in self._work else cancel()
+
+    def run_cancelling(self, function: Callable[..., Result], *args: Any) -> Result:
+        before, self.is_cancelling = self.is_cancelling, True
+        try:
+            return function(*args)
+        finally:
+            self.is_cancelling = before
+
+    def _tap(self, task: Task) -> None:
+        self._has_taps = True
+        steps.tap(task, self)
+
+    def _adopt(self, watch: Watch) -> None:
+        self._work[watch.task] = self._others.pop(watch.task)
+        watch.is_cancelled = True
+        self._release(watch)
+
+    def _adopt_due(self) -> None:
+        for watch in [watch for watch in self._others.values() if self._is_due(watch)]:
+            if watch.task in self._others:  # or the cancellation of an earlier one has reached it
+                self._adopt(watch)
+                watch.has_heard = watch.is_cleaning_up
+                if not watch.has_heard:
+                    self.cancel(watch)
+                    watch.is_ahead = True
+
+    def _is_due(self, watch: Watch) -> bool:
+        if watch.task.done() or (watch.is_clean_up and self._work):
+            return False
+        return watch.must_end or (self.is_over and self._is_in_cancelled_group(watch))
+
+    def _is_in_cancelled_group(self, watch: Watch) -> bool:
+        hosts = steps.find_cancelling_hosts(watch.task, watch.group)
+        return not watch.is_clean_up and any(host in self._work for host in hosts)
 
     # without the lease
 
-    def _review_without_lease(self, watch: Watch, *, was_told: bool) -> None:
-        if self._is_holding:
-            self._release_soon()
-        if not watch.has_heard:
-            if not (watch.is_reported or (watch.is_clean_up and self._functions) or self.has_lease):
-                watch.is_reported = True
-                self._work.report_stray(watch.task, watch.created_at)
-        elif not watch.task.done():
-            self._repeat_if_swallowed(watch)
-        elif not (was_told or watch.task.cancelled()):  # it has finished its job instead of the cancellation
-            self.report_overrun()
-
     def _lapse(self) -> None:
-        self.is_over = self._is_holding = True
-        self._work.lapse()
-        self._release_soon()
+        self.is_over = True
+        self._owner.lapse()
+        self._settle_soon()
         self._repeat_all()
 
-    def _enforce(self) -> None:
-        """Put the rule into force, also for the tasks that have no step due."""
-        if not self.is_over:
-            self.is_over, self._is_holding = True, bool(self._watches)
-            self._repeat_all()
-        if self._watches:
-            self._release_soon()
-
     def _check_deadline(self) -> None:
-        left = self._lease.remaining
-        if not (left or self.is_over):
-            self._lapse()
-        elif self.is_replaced:
-            self._enforce()
-        elif self._insists and not self.is_over:
-            self._repeat_all()
-        if not left:
-            # one turn later, because a busy loop may not have delivered the cancellation yet
-            self._loop.call_soon(self._check_overrun)
-        elif self._functions or not self.is_over:  # the lease was renewed
+        if left := self._lease.remaining:  # the lease was renewed
             self._deadline = self._loop.call_later(max(left, 0.001), self._check_deadline)
+            if self._insists and not self.is_over:
+                self.is_over = self.is_replaced
+                self._repeat_all()
+            if self.is_over:
+                self._settle_soon()
+        else:
+            if not self.is_over:
+                self._lapse()
+            self._check_overrun(UNWINDING_TURNS)
 
-    def _check_overrun(self) -> None:
-        if any(one.is_function or one.must_end for one in self._watches.values() if one.is_cancelled):
+    def _check_overrun(self, turns: int) -> None:
+        """Report the remaining work, but not at once: a busy or stopped loop has given it no time to end."""
+        if turns and not self.is_closed:
+            self._loop.call_soon(self._check_overrun, turns - 1)
+        elif self._work:
             self.report_overrun()
 
     def _repeat_all(self) -> None:
-        for watch in tuple(self._watches.values()):
+        for watch in tuple(self._work.values()):
             self._repeat_if_swallowed(watch)
 
     def _repeat_if_swallowed(self, watch: Watch) -> None:
@@ -305,87 +358,30 @@ class Guard:
             self._loop.call_later(seconds, self._repeat_later, watch, watch.cancellations)
 
     def _repeat_later(self, watch: Watch, cancellations: int) -> None:
-        is_same = self._watches.get(watch.task) is watch and watch.cancellations == cancellations
+        is_same = self._work.get(watch.task) is watch and watch.cancellations == cancellations
         if is_same and not watch.is_cleaning_up:
             self.cancel(watch)
 
-    # the tasks that the functions have started
+    def _settle_soon(self) -> None:
+        if not (self._is_settling or self._loop.is_closed()):
+            self._is_settling = True
+            self._loop.call_soon(self._settle)
 
-    def _hold(self, watch: Watch, step: Step) -> None:
-        watch.held_step = step
-        self._release_soon()
-        if self._hold_limit is None:  # the clean-up of a function may need this task
-            self._hold_limit = self._loop.call_later(self._work.duration, self._end_hold)
-
-    def _release_soon(self) -> None:
-        if not self._turns:
-            self._turns = CANCELLATION_TURNS
-            self._loop.call_soon(self._count_turn)
-
-    def _count_turn(self) -> None:
-        self._turns -= 1
-        if self._turns:
-            self._loop.call_soon(self._count_turn)
-        elif self._release_cancelled():
-            self._release_soon()
-        elif not self._functions:
-            self._end_hold()
-
-    def _release_cancelled(self) -> bool:
-        """Let the cancelled tasks clean up, and return whether there were any.
-
-        Parents go first. A task's own timeout may have cancelled it, and would turn that into an error that
-        the task handles, unless its parent's cancellation has arrived as well.
-        """
-        due = {watch.task: watch for watch in self._watches.values() if self._is_due(watch)}
-        for watch in due.values():
-            if not self._has_ancestor_among(watch, due):
-                if self._is_owed_a_cancellation(watch):
-                    self.cancel(watch)
-                watch.is_cancelled |= watch.must_end
-                self._release(watch)
-        return bool(due)
-
-    def _is_owed_a_cancellation(self, watch: Watch) -> bool:
-        if watch.is_cleaning_up:
-            return False
-        if watch.task.cancelling() <= watch.requests:
-            return True
-        # The one on its way may be its own timeout. While no step is due, a further one would pass on to
-        # what the task awaits, and interrupt the clean-up there.
-        return watch.held_step is not None and (watch.must_end or steps.is_cancelled_by_anyio(watch.task))
-
-    def _is_due(self, watch: Watch) -> bool:
-        if watch.is_function or (watch.is_clean_up and self._functions) or watch.task.done():
-            return False
-        if watch.must_end and not watch.is_cancelled:
-            return True
-        if watch.held_step is None:
-            return False
-        task = watch.task
-        if watch.is_cancelled or task.cancelling() > watch.requests or steps.is_cancelled_by_anyio(task):
-            return True
-        # a function that has not ended may wait for a task that it has cancelled earlier
-        return bool(self._functions and task.cancelling())
-
-    def _has_ancestor_among(self, watch: Watch, tasks: dict[Task, Watch]) -> bool:
-        ancestor: Watch | None = watch
-        while ancestor is not None and ancestor.parent is not None:
-            if ancestor.parent in tasks:
-                return True
-            ancestor = self._watches.get(ancestor.parent)
-        return False
+    def _settle(self) -> None:
+        self._is_settling = False
+        self._is_ending = not any(watch.is_function for watch in self._work.values())
+        self._adopt_due()
+        if not self._work:
+            self.close()
 
     def _end_hold(self) -> None:
-        self._is_holding = False
-        if self._hold_limit is not None:
-            self._hold_limit.cancel()
-        for watch in self._watches.values():
+        self._has_held_enough = True
+        for watch in self._others.values():
             self._release(watch)
 
     def _release(self, watch: Watch) -> None:
         if (step := watch.held_step) is not None:
-            watch.held_step, watch.may_step = None, True
+            watch.held_step = None
             step.retry()
 
 
@@ -396,6 +392,8 @@ def create_guarded_task(
     guard = guards.get()[-1]
     assert isinstance(guard, Guard), "the context is that of exclusive work"
     task = (group or asyncio).create_task(coroutine)
-    if watch := guard._watches.get(task):
+    if watch := guard._others.get(task):
         watch.must_end = True
+    elif guard._is_ending or guard.is_closed:
+        task.cancel()
     return task

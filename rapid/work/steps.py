@@ -13,12 +13,12 @@ import asyncio
 import gc
 import sys
 from collections.abc import Callable, Coroutine, Generator, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import Context, ContextVar, copy_context
 from functools import cache, partial
 from logging import WARNING
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar, cast
 
 from rapid.errors import LeaseLost, StateError
 from rapid.log import log
@@ -34,6 +34,10 @@ _PLUMBING = ("asyncio.tasks", "asyncio.taskgroups", "asyncio.base_events", "anyi
 class StepGuard(Protocol):
     """Decides on the steps of the tasks that have it in their context."""
 
+    is_closed: bool
+    is_cancelling: bool
+    """Whether the running code passes on a cancellation of the work."""
+
     def watches(self, task: Task, *, is_being_created: bool) -> bool:
         """Take note of a task, and return whether to be asked about its steps."""
 
@@ -43,8 +47,14 @@ class StepGuard(Protocol):
     def review(self, task: Task) -> None:
         """Look at a task whose step has just run."""
 
+    def pass_cancellation(self, task: Task, cancel: Callable[[], bool]) -> bool:
+        """Surround a call of ``cancel()`` on a tapped task."""
+
+    def run_cancelling(self, function: Callable[..., Result], *args: Any) -> Result:
+        """Call a function with ``is_cancelling`` set."""
+
     @property
-    def has_lease(self) -> bool: ...
+    def allows_eager_start(self) -> bool: ...
 
 
 guards: ContextVar[tuple[StepGuard, ...]] = ContextVar("guards", default=())
@@ -95,11 +105,11 @@ class _Gate:
         vars(loop).update(call_soon=self.call_soon, create_task=self.create_task)
         self.problem = ""
         probe, context = _Probe(), copy_context()
-        context.run(guards.set, (probe,))
+        context.run(guards.set, (cast("StepGuard", probe),))
         self._probing = start_task(loop, self._check(probe), context)
 
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> Any:
-        if context is not None and (found := context.get(guards)):
+        if context is not None and (found := context.get(guards)) and (found[1:] or not found[0].is_closed):
             task: Any = getattr(callback, "__self__", None)
             # the methods that take a step are hidden, unlike `task.cancel`
             if hasattr(task, "uncancel") and not hasattr(task, getattr(callback, "__name__", "")):
@@ -107,6 +117,10 @@ class _Gate:
                 watching = [guard for guard in found if guard.watches(task, is_being_created=not args)]
                 if watching:
                     callback = Step(task, callback, context, watching)
+            else:  # the callback of a cancelled future may cancel a task, or start one to abort a query
+                for guard in found:
+                    if guard.is_cancelling:
+                        callback = partial(guard.run_cancelling, callback)
         return self._call_soon(callback, *args, context=context)
 
     def create_task(self, coro: Any, **options: Any) -> Task:
@@ -117,7 +131,7 @@ class _Gate:
         found = guards.get() if context is None else context.get(guards)
         if not found:
             return self._create_task(coro, **options)
-        if not asyncio.iscoroutine(coro) or all(guard.has_lease for guard in found):
+        if not asyncio.iscoroutine(coro) or all(guard.allows_eager_start for guard in found):
             task: Task = self._create_task(coro, **options)
         else:
             task = _create_lazily(self._loop, self._create_task, coro, **options)
@@ -128,13 +142,18 @@ class _Gate:
 
     async def _check(self, probe: _Probe) -> None:
         """Try each assumption once, which takes three turns of the loop."""
-        task, future, before = asyncio.current_task(), self._loop.create_future(), probe.steps
+        task, before = asyncio.current_task(), probe.steps
+        future: Any = self._loop.create_future()
         assert task is not None, "this is a task"
         await asyncio.sleep(0)
-        self._loop.call_soon(future.set_result, None)
-        await future
+        future.cancel = lambda msg=None: future.done() or future.set_result(None)
+        self._loop.call_soon(task.cancel)
+        with suppress(asyncio.CancelledError):
+            await future
         if not before or probe.steps != before + 2:
             self.problem = "its tasks take steps that do not pass loop.call_soon()"
+        elif future.cancelled():
+            self.problem = "a task does not call cancel() on the future that it awaits"
         elif not _finds_clean_up():
             self.problem = "a coroutine does not show which exception it handles"
 
@@ -168,11 +187,40 @@ class Step:
         self.__self__.get_loop().call_soon(self._callback, *self._args, context=self._context)
 
 
+class _Tap:
+    """Replaces ``cancel`` of one task, because asyncio does not record who has cancelled it."""
+
+    def __init__(self, task: Task) -> None:
+        self._task = task
+        self.guards: dict[StepGuard, None] = {}
+
+    def __call__(self, msg: object = None) -> bool:
+        cancel = partial(type(self._task).cancel, self._task, msg)
+        for guard in self.guards:
+            cancel = partial(guard.pass_cancellation, self._task, cancel)
+        return cancel()
+
+
+def tap(task: Any, guard: StepGuard) -> None:
+    """Have the cancellations of a task pass a guard, until :func:`untap`."""
+    if not isinstance(found := task.cancel, _Tap):
+        found = task.cancel = _Tap(task)
+    found.guards[guard] = None
+
+
+def untap(task: Any, guard: StepGuard) -> None:
+    if isinstance(found := task.cancel, _Tap):
+        found.guards.pop(guard, None)
+        if not found.guards:
+            del task.cancel
+
+
 class _Probe:
     """A guard that counts steps."""
 
     steps = 0
-    has_lease = True
+    allows_eager_start = True
+    is_closed = is_cancelling = False
 
     def watches(self, task: Task, *, is_being_created: bool) -> bool:
         return True
@@ -223,14 +271,16 @@ def _create_lazily(
     return task
 
 
-def find_creator() -> str:
-    """Return the file and line of the code that is creating a task."""
-    frame = sys._getframe(2)  # the caller is a guard
+def find_creator() -> tuple[str, asyncio.TaskGroup | None]:
+    """Return the file and line of the code that is creating a task, and the task's group."""
+    frame, group = sys._getframe(2), None  # the caller is a guard
     while frame.f_back and frame.f_globals.get("__name__", "").startswith((__name__, *_PLUMBING)):
+        if frame.f_globals["__name__"] == "asyncio.taskgroups":
+            group = frame.f_locals.get("self")
         frame = frame.f_back
     if frame.f_globals.get("__name__") in ("asyncio.events", "asyncio.runners") or not frame.f_back:
-        return "a callback or a thread"
-    return f"{frame.f_code.co_filename}:{frame.f_lineno}"
+        return "a callback or a thread", group
+    return f"{frame.f_code.co_filename}:{frame.f_lineno}", group
 
 
 def is_cancellation(error: object, before: BaseException | None = None) -> bool:
@@ -289,20 +339,24 @@ def _finds_clean_up() -> bool:
     return found == [False, True, False]
 
 
-def is_cancelled_by_anyio(task: Task) -> bool:
-    """Return whether a task's group is cancelled. anyio leaves the task alone while its step is due."""
+def find_cancelling_hosts(task: Task, group: Any) -> Iterator[Task]:
+    """Yield the hosts of the cancelled groups around a task, which may not call its ``cancel()``.
+
+    asyncio does so only once, perhaps for an earlier error. anyio spares a task that is shielded or due.
+    """
+    if getattr(group, "_aborting", False):
+        yield group._parent_task
     if (backend := sys.modules.get("anyio._backends._asyncio")) is None:
-        return False
+        return
     try:
         state = backend._task_states.get(task)
         scope = None if state is None else state.cancel_scope
         while scope is not None:
-            if scope.cancel_called and scope._host_task is not task:  # not the task's own timeout
-                return True
-            scope = None if scope.shield else scope._parent_scope
+            if scope.cancel_called:
+                yield scope._host_task
+            scope = scope._parent_scope
     except AttributeError as error:
         _report_unknown_anyio(str(error))
-    return False
 
 
 @cache

@@ -56,7 +56,7 @@ class Term(Generic[Key]):
         self.loss: Loss | None = None
         """The lease on the item, once a view has taken it away."""
         self.tasks: dict[Task, bool] = {}
-        """The tasks that run the application's functions, and whether each was cancelled."""
+        """The tasks that run or await the application's functions, and whether each needs no cancellation."""
         self.calls: dict[Task, Origin] = {}
         """Those of ``tasks`` that run the handler, each with the origin of its call."""
         self.heir: tuple[View, Endpoint | None] | None = None
@@ -105,15 +105,16 @@ class Term(Generic[Key]):
 
     async def wait_until_finished(self) -> None:
         """Wait for all that :meth:`finish` returns. Any task that goes on afterwards is a stray."""
-        while tasks := self.finish():
-            await asyncio.wait(tasks)
+        await _wait_for_all(self.finish)
         if self._guard is not None:
             self._guard.close()
 
     def start(self) -> None:
         """Start or resume the work, once earlier functions have ended."""
-        if self._guard is not None:
-            self._guard.is_replaced, self._guard = True, None
+        if (guard := self._guard) is not None:
+            guard.is_replaced, self._guard = True, None
+            if not guard.is_closed:
+                self.tasks[self.spawn(_retire(guard))] = True
         self.started, self.token = True, self.block.token
         self.spawn(self._work(self.unfinished()))
 
@@ -173,12 +174,14 @@ class Term(Generic[Key]):
         """Cancel all functions, and return the seconds that they have to end."""
         self.started = self.serving = False
         block = self.block
+        if (guard := self._guard) is not None:
+            guard.stop(insists=True)  # a hand-off would wait for the whole extension
+            if guard.has_tasks:  # gather() ends before its tasks do
+                self.tasks[self.spawn(_wait_for_all(guard.list_work))] = True
         for task in [task for task, cancelled in self.tasks.items() if not cancelled]:
             self.tasks[task] = True
             task.cancel()
         if block.job.exclusive:
-            if self._guard is not None:
-                self._guard.stop(insists=True)  # a hand-off would wait for the whole extension
             # after a long stop of the process, each function ends with the next step that it would take
             return self.lease.remaining or block.margin
         if self.tasks and self._overdue is None:
@@ -284,6 +287,17 @@ class Term(Generic[Key]):
         finally:
             self.in_run = False
         return None
+
+
+async def _wait_for_all(list_tasks: Callable[[], list[Task]]) -> None:
+    while tasks := list_tasks():
+        await asyncio.wait(tasks)
+
+
+async def _retire(guard: Guard) -> None:
+    await _wait_for_all(guard.list_work)
+    await _wait_for_all(guard.end_tasks)
+    guard.close()
 
 
 async def _invoke(function: Callable[..., Awaitable[Result]], *arguments: object) -> Result:

@@ -861,5 +861,5 @@ async def test_an_anyio_with_other_internals_is_reported(monkeypatch, caplog):
         pass
     with monkeypatch.context() as patch:
         patch.delattr(sys.modules["anyio._backends._asyncio"], "_task_states")
-        assert not steps.is_cancelled_by_anyio(asyncio.current_task())
+        assert not list(steps.find_cancelling_hosts(asyncio.current_task(), None))
     await until(lambda: "this anyio cannot be guarded" in caplog.text)
