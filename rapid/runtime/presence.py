@@ -16,6 +16,7 @@ from rapid.runtime.file_lock import is_range_locked, open_folder, share_byte, un
 
 BITS = 31
 """Bits of an offset that name the service, and as many that name the cluster."""
+FIXED_LINKS = ("/var/run", "/var/lock")
 
 
 class Presence:
@@ -23,6 +24,7 @@ class Presence:
 
     def __init__(self, path: Path, cluster_name: str) -> None:
         self._path = Path(os.path.realpath(path))
+        self._is_linked = _has_link(path)
         self._cluster_name = cluster_name
         self._ranges: dict[int, int] = {}
         """The first offset of this service, by the descriptor of each folder."""
@@ -42,6 +44,8 @@ class Presence:
 
     def is_only(self, cluster_id: str) -> bool:
         """Return whether no process, this one included, shows itself in another cluster."""
+        if self._is_linked:  # the link's earlier target may have the locks and marks of a living cluster
+            return False
         cluster = _hash(cluster_id)
         return self._clusters == {cluster} and not any(
             is_range_locked(descriptor, start, start + cluster)
@@ -64,6 +68,11 @@ class Presence:
                 self._ranges[descriptor] = (
                     _hash(f"{self._path.relative_to(folder)}/{self._cluster_name}") << BITS
                 )
+
+
+def _has_link(path: Path) -> bool:
+    """Return whether a path passes a symbolic link that a deployment may switch."""
+    return any(os.path.islink(one) and str(one) not in FIXED_LINKS for one in (path, *path.parents))
 
 
 def _hash(text: str) -> int:

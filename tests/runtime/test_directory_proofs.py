@@ -160,6 +160,17 @@ async def the_folder_above_is_deleted(shop):
     await shop.add()
 
 
+async def a_link_above_is_switched(shop):
+    link = shop.path.parent
+    for release in "12":
+        link.with_name(release).mkdir()
+    link.symlink_to("1")
+    await shop.start(1)
+    link.unlink()
+    link.symlink_to("2")
+    await shop.add()
+
+
 async def the_owner_is_closed_and_replaced(shop):
     await (await shop.start(1)).close()
     await shop.time_to_work(shop.add())
@@ -219,6 +230,7 @@ def without(field):
 RULES = {
     "show": (the_directory_is_emptied, presence.Presence, "is_only", lambda *_: True),
     "show above": (the_folder_above_is_deleted, presence.Presence, "_open", lock_only_the_directory),
+    "link": (a_link_above_is_switched, presence, "_has_link", lambda _: False),
     "close alone": (the_owner_is_closed_and_replaced, DirectoryProofs, "_create", lambda *_: False),
     "close": (the_owner_is_closed_among_others, directory.Registration, "state", without("outlives")),
     "outlive": (a_command_outlives_its_member, directory.Registration, "state", without("outlives")),
