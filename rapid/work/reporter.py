@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from rapid.log import log
 from rapid.runtime.services.lease_rules import embargo_time
+from rapid.runtime.services.survey import LOCKS_PREFIX
 from rapid.work.assignment import find_offers
 
 if TYPE_CHECKING:
@@ -166,6 +167,8 @@ class Reporter:
 
     def overran(self, item: object) -> None:
         job = self._block.job
+        if job.name.startswith(LOCKS_PREFIX):
+            return  # a late grantor does no harm: members refuse its session once they know the next one
         if job.exclusive:
             self._services.count("exclusive_overruns")
             self._report_limited(

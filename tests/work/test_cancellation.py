@@ -626,8 +626,16 @@ STARTERS = [
     starts_a_task,
     starts_a_task_in_a_callback,
     starts_a_task_in_a_task,
-    starts_a_task_after_the_lease,
 ]
+
+
+@pytest.mark.each_value
+@pytest.mark.parametrize("cancel_tasks", [False, True])
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_task_that_starts_after_the_work_is_left_alone(kind, cancel_tasks):
+    scene, stats, _ = play(kind, starts_a_task_after_the_lease, cancel_tasks=cancel_tasks)
+    assert len(scene.late) > 10
+    assert not stats.get("exclusive_stray_tasks")
 
 
 @pytest.mark.each_value
