@@ -144,10 +144,15 @@ async def left_in_a_failed_group(work):
         await asyncio.sleep(0.1)
         raise ConnectionError
 
-    with suppress(ExceptionGroup):
-        async with asyncio.TaskGroup() as group:
-            group.create_task(swallows_once(work))
-            group.create_task(fail())
+    async def host():
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(swallows_once(work))
+                group.create_task(fail())
+        except ExceptionGroup:
+            raise asyncio.CancelledError from None
+
+    await asyncio.create_task(host())
 
 
 async def raced(work):

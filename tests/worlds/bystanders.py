@@ -34,8 +34,9 @@ class Bystander:
         return task
 
     def _check(self, task):
-        if task.cancelled():  # the end of the process cancels it too, and then runs no timer
+        if task.cancelled():
             how = f"{task.get_coro().__name__} was cancelled"
+            # later, because the end of the process cancels it too
             task.get_loop().call_later(0.01, self._violate, "bystanders", how)
 
     async def _stay_connected(self):

@@ -9,6 +9,7 @@ import pytest
 
 from rapid.messaging.inbox import Inbox
 from rapid.protocol.lease import ownership
+from rapid.work.guard import Guard
 from tests.support.processes import run_command
 from tests.worlds import planted
 from tests.worlds.__main__ import ROOT
@@ -36,6 +37,14 @@ def old_leases_are_not_waited_for(plant):
     plant.setattr(ownership, "at_least_there", lambda seconds: 0.0)
 
 
+def any_cancellation_is_the_works(plant):
+    plant.setattr(Guard, "_is_in_cancelled_group", lambda _, watch: watch.task.cancelling())
+
+
+def only_functions_are_waited_for(plant):
+    plant.setattr(Guard, "list_work", lambda _: [])
+
+
 def gaps_are_not_told(plant):
     plant.setattr(Inbox, "_add_gap", lambda *_: None)
 
@@ -46,6 +55,8 @@ def gaps_are_not_told(plant):
     [
         (old_leases_are_not_waited_for, "one owner"),
         (gaps_are_not_told, "messages"),
+        (any_cancellation_is_the_works, "bystanders"),
+        (only_functions_are_waited_for, "one owner"),
         (planted.an_earlier_state_is_sent, "stale state"),
         (planted.an_unknown_outcome_counts_as_a_refusal, "not executed"),
     ],

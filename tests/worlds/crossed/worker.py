@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from contextvars import copy_context
 from functools import partial
 
 import rapid
+from tests.worlds.bystanders import Bystander
 
 BLOCKS = ("messages", "locks", "shards", "singleton", "schedule")
 SHARDS = 4
+COMMIT = 0.03
+"""Seconds of the leader's clean-up."""
 
 
 class Worker:
@@ -20,6 +24,10 @@ class Worker:
         self.address, self.name = address, f"{world.network.name(address)}.{world.starts[address]}"
         self.cluster = None
         self.blocks, self.stays, self.turns = {}, {}, {}
+        self.bystander = Bystander(
+            self._report_bystander, partial(self.oracle.counts.update, ["reconnections"])
+        )
+        self.starts_bystander = self.random.choice(["singleton", "schedule", "shard", "handler", "lock"])
         self.sent = 0
         self.heard, self.told = {}, set()
         """The last message of each sender, and the senders for which ``missed`` was called since."""
@@ -85,11 +93,36 @@ class Worker:
     def _pause(self, *seconds):
         return asyncio.sleep(self.random.choice(seconds))
 
+    def _use_client(self, work):
+        if work == self.starts_bystander:
+            self.bystander.start()
+
+    def _report_bystander(self, promise, how):
+        if self.blocks:  # otherwise the process ends
+            self.oracle.violate(promise, f"on {self}, {how}")
+
     # exclusive work
 
     async def _lead(self, token):
         self._require_health(token)
         turn, _ = self.oracle.begin("singleton", self, token)
+        self._use_client("singleton")
+        await asyncio.gather(self._work_as_leader(turn), self._commit_at_end(turn))
+
+    async def _commit_at_end(self, turn):
+        """A clean-up that fits into the lease comes before the next owner."""
+        network, lease = self.world.network, self.cluster.lease
+        try:
+            await asyncio.Future()
+        except asyncio.CancelledError:
+            deadline = network.now + lease.remaining / 2
+            await asyncio.sleep(COMMIT)
+            if network.now < deadline:
+                self.oracle.counts["commits"] += 1
+                self.oracle.step(turn)
+            raise
+
+    async def _work_as_leader(self, turn):
         while True:
             await asyncio.sleep(0.5)
             self.oracle.step(turn)
@@ -98,6 +131,7 @@ class Worker:
     async def _tick(self, tick, token):
         turn, _ = self.oracle.begin("schedule", self, token)
         self.oracle.tick(tick, turn)
+        self._use_client("schedule")
         await self.random.choice([self.lock, self.call, self.publish])()
         self.oracle.step(turn)
 
@@ -108,6 +142,7 @@ class Worker:
     async def _consume(self, shard, token):
         self._require_health(token)
         self.oracle.step(turn := self.turns[shard], resumes=True)
+        self._use_client("shard")
         while True:
             await asyncio.sleep(0.9)
             self.oracle.step(turn)
@@ -123,6 +158,7 @@ class Worker:
     async def _handle(self, shard, payload, token):
         self.oracle.handle(payload)
         self.oracle.step(turn := self.turns[shard])
+        self._use_client("handler")
         if self.world.is_busy and self.random.random() < 0.3:
             await self.lock("inner")
         await self._pause(0, 0.05, 0.3)
@@ -156,7 +192,10 @@ class Worker:
             return False
         name, patience = name or self.random.choice("ab"), patience or self.random.choice([0, 1, 3])
         with suppress(rapid.LeaseLost, rapid.WaitTimeout, rapid.StateError):
-            async with locks.hold(name, timeout=patience) as held:
+            async with locks.hold(name, timeout=patience, cancel_tasks=name == "b") as held:
+                context = copy_context()
+                if name != "b":
+                    self._use_client("lock")
                 turn, _ = self.oracle.begin(f"lock {name}", self, held.token)
                 for _ in range(self.random.choice([1, 1, 3, 10]) if name in ("a", "b") else 1):
                     await asyncio.sleep(0.2)
@@ -164,6 +203,7 @@ class Worker:
                 if name in ("a", "b") and self.random.random() < 0.3:
                     await self.call()
                     self.oracle.step(turn)
+            asyncio.get_running_loop().call_soon(self.bystander.request, context)
             return True
         return False
 
