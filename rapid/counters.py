@@ -103,7 +103,7 @@ COUNTERS: Final[dict[str, str]] = {
     # the application
     "callbacks_failed": "Callbacks of subscribers that raised.",
     "exclusive_overruns": "Functions of exclusive work that went on after their lease had ended.",
-    "exclusive_stray_tasks": "Tasks that outlived the exclusive work that created them, and took a step.",
+    "exclusive_stray_tasks": "Tasks that outlived the exclusive work that created them.",
     "locks_granted": "Locks that were granted to this member.",
     "locks_unguarded": "Locks that stayed held after the task that took them had ended.",
     "locks_lost": "Held locks whose holders were cancelled because the lease was not renewed.",
