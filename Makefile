@@ -44,7 +44,7 @@ OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/d
 	tests/runtime/test_cluster.py tests/runtime/test_feed.py tests/runtime/test_loop_thread.py \
 	tests/test_grpc_import.py tests/runtime/test_ordinary_end.py tests/test_blocking.py tests/test_log.py \
 	tests/transport/tls tests/cli/test_certs.py tests/test_values.py tests/views/test_view.py \
-	tests/locking/test_locks.py tests/work/test_guard.py tests/work/test_cancellation.py
+	tests/locking/test_locks.py tests/work/test_guard.py tests/work/test_cancellation.py tests/work/test_bystanders.py
 
 # what of the extras comes with a group of pyproject.toml
 EXTRAS_bench := [bench]
@@ -213,7 +213,7 @@ prometheus: $(VENV)/.installed-dev prometheus-servers
 ## placement with its tables in a real PostgreSQL server
 postgres: $(VENV)/.installed-dev
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || .ci/need initdb:postgresql
-	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative
+	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative tests/work/test_shared_pools.py
 
 # OPTIONS=--no-partitions runs without root; the histories come to build/linearizability
 ## calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux
