@@ -337,6 +337,11 @@ def explain_no_owner(job: Job[Any], view: View) -> str:
     """Return why a view may give an item to no member."""
     if others := view.offering(job.kind, job.name).endpoints:
         return f"none of {_name(others)} is eligible, or they have other shards than this member"
+    sick = [one for one in view.members if one.sick and find_offers(view, one.endpoint, job.kind, job.name)]
+    if sick:
+        return (
+            f"the members that offer {job} are sick: {_name(f'{one.endpoint} ({one.sick})' for one in sick)}"
+        )
     return f"no member offers {job}"
 
 
