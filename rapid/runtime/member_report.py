@@ -14,7 +14,7 @@ from rapid.transport.status_service import ANSWER_LIMIT
 from rapid.views.status import MemberState
 
 if TYPE_CHECKING:
-    from rapid.runtime.self_check import SelfCheck
+    from rapid.runtime.watchdog import Watchdog
     from rapid.views.removals import Removed
     from rapid.views.view import View
 
@@ -30,7 +30,7 @@ RECENT = 600.0
 Row = dict[str, Any]
 
 
-def encode_report(check: SelfCheck, with_members: bool) -> bytes:
+def encode_report(check: Watchdog, with_members: bool) -> bytes:
     """Return the report as JSON of at most ``ANSWER_LIMIT`` bytes. ``omitted`` names the shortened lists."""
     import json  # every member loads this module, and few are asked
 
@@ -47,7 +47,7 @@ def encode_report(check: SelfCheck, with_members: bool) -> bytes:
     return answer
 
 
-def _describe_state(check: SelfCheck) -> Row:
+def _describe_state(check: Watchdog) -> Row:
     status, node, now = check.feed.status, check.node, clock()
     view, reason, credentials = status.view, status.reason, check.driver.transport.credentials
     if status.state is MemberState.JOINING:
@@ -89,7 +89,7 @@ def _describe_state(check: SelfCheck) -> Row:
     }
 
 
-def _list_details(check: SelfCheck) -> dict[str, list[Any]]:
+def _list_details(check: Watchdog) -> dict[str, list[Any]]:
     feed, transport, now = check.feed, check.driver.transport, clock()
     # the transport has the event loop's clock, which stands still while the machine sleeps
     loop_now, view = transport.loop.time(), feed.view
@@ -154,7 +154,7 @@ def _list_details(check: SelfCheck) -> dict[str, list[Any]]:
     }
 
 
-def _was_planned(check: SelfCheck, removed: Removed) -> bool | None:
+def _was_planned(check: Watchdog, removed: Removed) -> bool | None:
     """Return whether a removed member was stopped in good order; None if this one would not have heard."""
     removal, me = removed.removal, check.driver.transport.me
     if removal.node_id in check.planned_stops:
@@ -163,7 +163,7 @@ def _was_planned(check: SelfCheck, removed: Removed) -> bool | None:
     return None if is_durable(Member(removal.endpoint, removal.node_id)) and not has_observed else False
 
 
-def _list_locks(check: SelfCheck, view: View | None) -> dict[str, list[Row]]:
+def _list_locks(check: Watchdog, view: View | None) -> dict[str, list[Row]]:
     """Return the oldest grants and the oldest requests, among which a stuck lock is."""
     held: list[Row] = []
     awaited: list[Row] = []

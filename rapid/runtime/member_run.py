@@ -48,10 +48,10 @@ from rapid.runtime.farewells import Farewells
 from rapid.runtime.feed import Feed
 from rapid.runtime.member_report import encode_report
 from rapid.runtime.options import Options
-from rapid.runtime.self_check import SelfCheck
 from rapid.runtime.services.clock import wall_clock_origin
 from rapid.runtime.services.lease_client import LeaseClient
 from rapid.runtime.services.survey import has_locks
+from rapid.runtime.watchdog import Watchdog
 from rapid.views.translator import ChangeTranslator
 from rapid.views.view import View, ViewChange, ViewGap
 
@@ -119,8 +119,8 @@ class MemberRun:
                 object.__setattr__(own, "metadata", state_level(options.metadata))
             self._node = Node(me, rng, own)
             self._lifecycle.listening(me, self.node_id)
-            self._self_check.start(self._node)
-            self.transport.status.describe = partial(encode_report, self._self_check)
+            self._watchdog.start(self._node)
+            self.transport.status.describe = partial(encode_report, self._watchdog)
             return self._node
 
         self._driver = Driver(make, options, self._handle_event, self._handle_end)
@@ -130,7 +130,7 @@ class MemberRun:
         self.lease = LeaseClient(self, feed, options.settings, idle=options.metadata.items() >= IDLE.items())
         self.lease.share_deadline = self._driver.share_deadline
         self.lease.has_stopped_work = self._driver.has_stopped_work
-        self._self_check = SelfCheck(feed, options, self._driver, self.lease, self._lifecycle)
+        self._watchdog = Watchdog(feed, options, self._driver, self.lease, self._lifecycle)
         self._calls: Calls | None = None
         self._calls_lock = threading.Lock()
         self._relays = False
@@ -156,7 +156,7 @@ class MemberRun:
     def join(self) -> Future[View]:
         """Join or start a cluster. Gives the first view with all expected members, or :class:`JoinError`."""
         self._driver.join()
-        self._driver.call(self._self_check.await_join)
+        self._driver.call(self._watchdog.await_join)
         return self._joined
 
     def force_new_cluster(self) -> Future[View]:
@@ -305,7 +305,7 @@ class MemberRun:
             if isinstance(event, Left):
                 self._end()
             return
-        cause = self._self_check.observe(event)
+        cause = self._watchdog.observe(event)
         if isinstance(event, LeaseRenewed):
             self.lease.on_renewed(event)
             return
@@ -450,7 +450,7 @@ class MemberRun:
 
     def _handle_end(self, error: BaseException | None) -> None:
         process_exit.unregister(self)
-        self._self_check.stop()
+        self._watchdog.stop()
         if self._checker is not None:
             self._checker.stop()
         self._lifecycle.ended(error)

@@ -59,7 +59,7 @@ NAMED = 20
 """The most unreachable members in the status."""
 
 
-class SelfCheck:
+class Watchdog:
     """Checks one member in each probe interval, and writes the results to its feed and its log.
 
     It only observes: the node gets no input from it. All methods run on the library's thread.
