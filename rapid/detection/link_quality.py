@@ -1,4 +1,17 @@
-"""Compares this member's edges with each other, to tell a faulty subject from a faulty network."""
+"""Compares this member's edges with each other, to tell a faulty subject from a faulty network.
+
+The paper has no such rule. Without it, a network that loses packets everywhere gets healthy members removed.
+
+A subject's *trouble* counts its late answers and missed probes. The *noise* is the mean trouble of the other
+subjects. There is one test, :meth:`LinkQuality.excuses`: the network excuses a subject whose trouble is less
+than ``WORSE`` times the noise. An observer does not report such a subject, and objects when others do. The
+excuse ends when the subject has been silent for ``WINDOW`` intervals, or has missed every probe for twice as
+long.
+
+An *outage* leaves nothing to compare, because too many subjects are silent at once. TCP doubles its pause
+after each retransmission, so a connection can stay silent after the outage for as long as the outage lasted.
+For that time the network excuses every subject.
+"""
 
 from __future__ import annotations
 
@@ -9,22 +22,16 @@ from math import inf
 from rapid.overlay.member import Endpoint
 
 WINDOW = 16
-"""The probes of each subject that are compared. Noise explains nothing for more than as many intervals."""
+"""How many probes of each subject are compared. After as many timely answers in a row, from any subjects,
+new trouble is not compared with earlier noise."""
 WORSE = 4
-"""How many times as bad as the others a subject, or a group of them, must be."""
+"""How many times as much trouble as the others a subject, or a group of them, must have to be at fault."""
 MISSES = 4
-"""A subject's trouble began with its silence, or so many misses ago, whichever is earlier."""
-CALM = 16
-"""Consecutive timely answers, of any subjects, after which new trouble is unrelated to earlier noise."""
+"""How many missed probes it usually takes to report a subject."""
 PROOF = 10
 """The timely answers, of all ordinary subjects together, that it takes to show that a noise has ended."""
 LEAST_NOISE = 3
 """The least total trouble that is noise. A loss of 1 % seldom causes as much between two calms."""
-FEW_REST, MANY_REST = 2, 4
-"""How many better subjects show that a group is faulty: for a report, and against an objection. When a loss
-begins, a few subjects are often spared for seconds, and only objections keep that from removing a member."""
-HARMLESS = 4
-"""The trouble that any noise explains: two misses."""
 RECOVERED_AFTER = 3
 """Consecutive answers after which a subject counts as reachable again."""
 REFUSALS = 3
@@ -35,6 +42,7 @@ MEMORY = 30
 
 class _History:
     __slots__ = (
+        "failing_since",
         "is_unhealthy",
         "late",
         "late_at",
@@ -43,6 +51,7 @@ class _History:
         "missed_at",
         "refusals",
         "silent_since",
+        "slow_streak",
         "streak",
         "timely",
     )
@@ -53,7 +62,11 @@ class _History:
         self.missed_at = deque[float](maxlen=MISSES)
         self.silent_since = inf
         """When the first probe was sent that was missed after the last answer, however late that was."""
+        self.failing_since = inf
+        """The same, but an answer that comes after the probe's timeout does not count."""
         self.streak = self.refusals = 0
+        self.slow_streak = 0
+        """The consecutive probes without a timely answer, while late answers kept arriving."""
         self.timely = 0
         """The answers in time since the last late one."""
         self.is_unhealthy = False
@@ -66,14 +79,19 @@ class _History:
         """The late answers, and twice the misses."""
         return self.late.bit_count() + 2 * self.missed.bit_count()
 
+    @property
+    def is_slow(self) -> bool:
+        """Whether the subject answers steadily, but late. A connection that loses packets stalls instead."""
+        return self.slow_streak >= MISSES - 1
+
+    @property
+    def is_at_fault(self) -> bool:
+        """Whether the subject refuses connections or fails its health check, which no network explains."""
+        return self.refusals >= REFUSALS or self.is_unhealthy
+
 
 class LinkQuality:
-    """Measures the *noise* of the network: the trouble that ordinary subjects have at the same time.
-
-    Subjects are ordinary unless they are ``WORSE`` times as bad as the rest. Their trouble explains another
-    subject's only if one of them has answered late since that began. So a crash, a partition or a slow zone
-    is no noise, however many subjects it affects, and neither is a spike that has passed.
-    """
+    """Records the outcomes of this member's probes, and tells whether the network explains their failures."""
 
     def __init__(self, probe_interval: float) -> None:
         self._interval = probe_interval
@@ -84,6 +102,9 @@ class LinkQuality:
         """The consecutive probes that were answered in time."""
         self._late_at = -inf
         self._degraded = False
+        self._outage_began = self._recovery_ends = -inf
+        self.minority = 0
+        """The most members that can fail while a majority remains. The silence of more is an outage."""
 
     def watch(self, kept: Collection[Endpoint], new: Collection[Endpoint]) -> None:
         """Keep the histories of some subjects, begin new ones for others, and drop the rest."""
@@ -95,7 +116,7 @@ class LinkQuality:
     ) -> None:
         """Record the outcome of a probe, and of its health check."""
         is_timely = answered and not late
-        if self._timely >= CALM and not is_timely:
+        if self._timely >= WINDOW and not is_timely:
             for other in self._histories.values():
                 other.missed = other.late = 0
                 other.missed_at.clear()
@@ -103,10 +124,12 @@ class LinkQuality:
         history, mask = self._histories[subject], (1 << WINDOW) - 1
         history.missed = (history.missed << 1 | (not answered)) & mask
         history.timely += is_timely
+        history.slow_streak = 0 if is_timely or history.silent_since < inf else history.slow_streak + 1
         history.late = (history.late << 1 | late) & mask
         if answered:
-            history.silent_since, history.refusals = inf, 0
+            history.silent_since, history.failing_since, history.refusals = inf, inf, 0
         else:
+            history.failing_since = min(history.failing_since, sent_at)
             history.silent_since = min(history.silent_since, sent_at)
             history.missed_at.append(sent_at)
         if answered and healthy:
@@ -119,8 +142,13 @@ class LinkQuality:
         history = self._histories[subject]
         history.refusals, history.streak = history.refusals + 1, 0
 
+    def on_ended(self, subject: Endpoint) -> None:
+        """Record the proof that the subject's process has ended."""
+        self._histories[subject].refusals = REFUSALS
+
     def heard(self, subject: Endpoint, now: float, *, resent: bool) -> None:
         """Record any answer of a subject. It is late if its probe was ``resent``, or counted as missed."""
+        self.on_message(subject, now)
         history = self._histories[subject]
         if resent or history.silent_since < inf:
             if now > history.late_at + self._interval:
@@ -129,42 +157,70 @@ class LinkQuality:
             history.timely = 0
         history.silent_since, history.refusals = inf, 0
 
+    def on_message(self, sender: Endpoint, now: float, *, was_missing: bool = False) -> None:
+        """End an outage, if there is one and the sender was silent.
+
+        ``was_missing`` says whether to take a sender that is not a subject for one of the silent members.
+        """
+        history = self._histories.get(sender)
+        if not (was_missing if history is None else history.silent_since < inf) or len(self._histories) < 2:
+            return
+        began = sorted(other.silent_since for other in self._histories.values())[: self.minority + 1][-1]
+        if self._outage_began < began < now - self._interval:
+            # the connections may have stalled before a probe noticed it, and the next probe may be far off
+            recovery = min(now - began + MISSES * self._interval, self._window)
+            self._outage_began, self._recovery_ends = began, max(self._recovery_ends, now + recovery)
+
     def distrust(self, subject: Endpoint) -> None:
         """Count a subject's answers anew, because this member has just reported it."""
         if (history := self._histories.get(subject)) is not None:
             history.streak, history.is_unhealthy = 0, False
 
-    def is_worse(self, subject: Endpoint, now: float) -> bool:
-        """Return whether a subject has missed many more probes than the noise explains, and not recovered."""
+    def has_recovered(self, subject: Endpoint) -> bool:
+        """Return whether a subject has answered its latest probes, or is no longer a subject."""
         history = self._histories.get(subject)
-        if history is None or history.streak >= RECOVERED_AFTER:
-            return False
-        ordinary = self._find_ordinary(subject, FEW_REST)
-        began = min((history.silent_since, now, *history.missed_at))
-        if self._is_beyond_noise(history, now) or not self._lasts(ordinary, began, now):
-            return True
-        noise = sum(other.missed.bit_count() for other in ordinary)
-        return history.missed.bit_count() * len(ordinary) >= WORSE * noise
+        return history is None or history.streak >= RECOVERED_AFTER
 
-    def is_noisy(self, now: float, besides: Endpoint | None = None, reported_at: float = -inf) -> bool:
-        """Return whether a quarter of the ordinary subjects have trouble, so that anyone may be reported.
+    def excuses(self, subject: Endpoint, now: float, reported_at: float | None = None) -> bool:
+        """Return whether the network explains the probes that a subject has missed.
 
-        The noise must have lasted into the probes that were missed before ``reported_at``.
+        These are this member's probes, or those of other observers if they reported it at ``reported_at``.
         """
-        return self._is_noise(self._find_ordinary(besides, FEW_REST), reported_at, now)
-
-    def explains(self, subject: Endpoint, now: float, reported_at: float) -> bool:
-        """Return whether noise explains others' reports of a subject, which is not much worse than the best
-        third here."""
-        ordinary = self._find_ordinary(subject, MANY_REST)
-        if not self._is_noise(ordinary, reported_at, now):
-            return False
-        history = self._histories.get(subject)
-        if history is None or (history.streak >= RECOVERED_AFTER and not history.late & 1):
+        if self.may_be_stalled(subject, now):
             return True
-        best = ordinary[(len(ordinary) - 1) // 3].trouble
-        is_ordinary = history.trouble <= HARMLESS or history.trouble < WORSE * best
-        return is_ordinary and not self._is_beyond_noise(history, now)
+        history = self._histories.get(subject) or _History()
+        limit = min(history.silent_since + self._window, history.failing_since + 2 * self._window)
+        if history.is_at_fault or now >= limit:
+            return False
+        is_punctual = history.streak >= RECOVERED_AFTER and not history.late & 1
+        trouble = 0 if is_punctual else history.trouble
+        return trouble < WORSE * self.measure_noise(now, subject, reported_at)
+
+    def measure_noise(
+        self, now: float, besides: Endpoint | None = None, reported_at: float | None = None
+    ) -> float:
+        """Return the mean trouble of the ordinary subjects other than ``besides``, or 0 in a calm network.
+
+        A quarter of them must have trouble, and one must have answered late since the trouble of ``besides``
+        began. So a crash or a partition is no noise, and neither is a spike that has passed.
+        """
+        ordinary = self._find_ordinary(besides)
+        troubles = [history.trouble for history in ordinary if history.trouble]
+        if len(troubles) < len(ordinary) // 4 or sum(troubles) < LEAST_NOISE:
+            return 0.0
+        since = self._find_onset(besides, now, reported_at)
+        return sum(troubles) / len(ordinary) if self._lasts(ordinary, since, now) else 0.0
+
+    def may_be_stalled(self, member: Endpoint, now: float) -> bool:
+        """Return whether an outage has just ended, and the connections of this member may not work yet.
+
+        That does not hold for a subject that was failing well before the outage.
+        """
+        if now >= self._recovery_ends:
+            return False
+        history = self._histories.get(member) or _History()
+        failed_before = history.failing_since < self._outage_began - MISSES * self._interval
+        return not (failed_before or history.is_at_fault)
 
     def is_degraded(self, now: float) -> bool:
         """Return whether most subjects have repeatedly answered late, and a quarter still do."""
@@ -177,24 +233,29 @@ class LinkQuality:
             self._degraded = 2 * late > len(histories)
         return self._degraded
 
-    def _is_beyond_noise(self, history: _History, now: float) -> bool:
-        """Return whether a subject fails its health check, refuses connections, or has long been silent."""
-        is_gone = history.refusals >= REFUSALS or now >= history.silent_since + self._window
-        return is_gone or history.is_unhealthy
+    def _find_onset(self, subject: Endpoint | None, now: float, reported_at: float | None) -> float:
+        """Return when a subject's trouble began: with its silence, or with the misses that make a report."""
+        if reported_at is not None:
+            return reported_at - (MISSES + 1) * self._interval
+        if subject is None or (history := self._histories.get(subject)) is None:
+            return -inf
+        return min((history.silent_since, now, *history.missed_at))
 
-    def _find_ordinary(self, besides: Endpoint | None, least: int) -> list[_History]:
-        """Return the other subjects, best first, without any that are clearly worse than ``least`` others."""
+    def _find_ordinary(self, besides: Endpoint | None) -> list[_History]:
+        """Return the other subjects, without a faulty group such as a slow zone.
+
+        That group has ``WORSE`` times the trouble of the rest. Packet loss often spares a few subjects by
+        chance, so the group must also be slow, or else have missed ``MISSES`` probes beside a rest of two.
+        """
         others = [history for subject, history in self._histories.items() if subject != besides]
         others.sort(key=lambda other: other.trouble)
-        for rest in range(least, len(others)):
-            if others[rest].trouble >= WORSE * max(1, others[rest - 1].trouble):
+        for rest in range(1, len(others)):
+            least = others[rest].trouble
+            if least >= WORSE * max(1, others[rest - 1].trouble) and (
+                (rest > 1 and least >= 2 * MISSES) or all(other.is_slow for other in others[rest:])
+            ):
                 return others[:rest]
         return others
-
-    def _is_noise(self, histories: Collection[_History], reported_at: float, now: float) -> bool:
-        troubles = [history.trouble for history in histories if history.trouble]
-        is_wide = len(troubles) >= len(histories) // 4 and sum(troubles) >= LEAST_NOISE
-        return is_wide and self._lasts(histories, reported_at - (MISSES + 1) * self._interval, now)
 
     def _lasts(self, histories: Collection[_History], since: float, now: float) -> bool:
         """Return whether one of these subjects has answered late since then, and within the window.

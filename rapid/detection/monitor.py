@@ -92,7 +92,7 @@ class Monitor:
     - A faulty subject that stays silent may be overloaded, so its probes back off and are not resent.
     - A refused connection means that the process has ended. The edge is then probed every ``probe_retry``
       seconds until the failure detector decides. After that, lag makes these costly probes rare.
-    - A faulty edge is reported only if it is worse than the others; see :class:`LinkQuality`.
+    - A faulty edge is reported unless the network excuses it; see :class:`LinkQuality`.
     - When most subjects answer late, the machine or the network is overloaded. That counts as lag, which
       lengthens the timeouts and skips probes.
     - When this process was suspended itself, the outcomes of that time are discarded, and ``stats`` counts a
@@ -129,6 +129,9 @@ class Monitor:
         self._restart_grace_until = -inf
         self._lateness = 0.0
         """The median of how late the subjects answer, in seconds."""
+        self._minority = 0
+        """The largest minority of a small cluster. So many late subjects may be slow themselves, even if they
+        are most of this member's subjects."""
         self._change_expected_until = -inf
         """A healthy subject has refused a connection, so its removal is likely to begin by then."""
         self._seats: list[Endpoint] = []
@@ -156,6 +159,8 @@ class Monitor:
         failed member: a busy member then goes on deferring probes, while the decision reaches the others.
         """
         self._align(configuration.size)
+        self._links.minority = minority = max(0, configuration.size - 1) // 2
+        self._minority = minority if configuration.size < configuration.k else 0
         watched = configuration.subjects(me) if me in configuration else ()
         returned = {endpoint for endpoint in self._seats if endpoint in configuration}
         self._seats = [seat.endpoint for seat in configuration.seats]
@@ -257,6 +262,7 @@ class Monitor:
                 self._succeed(edge, now)
         elif not edge.replaced:
             edge.replaced = True
+            self._links.on_ended(endpoint)
             self._steps.append(Faulty(edge))
         return self._take_steps()
 
@@ -295,6 +301,7 @@ class Monitor:
         for edge in self.edges.values():
             if not edge.replaced and edge.subject.node_id in node_ids:
                 edge.replaced, edge.ended_by = True, AlertReason.REFUSED
+                self._links.on_ended(edge.subject.endpoint)
                 self._steps.append(Faulty(edge))
         return self._take_steps()
 
@@ -309,7 +316,10 @@ class Monitor:
                 self._idle_until(edge, at)
 
     def _is_reportable(self, edge: Edge, now: float) -> bool:
-        return edge.faulty and (edge.replaced or self._links.is_worse(edge.subject.endpoint, now))
+        links, subject = self._links, edge.subject.endpoint
+        return edge.replaced or (
+            edge.faulty and not (links.has_recovered(subject) or links.excuses(subject, now))
+        )
 
     def _measure_delay(self, endpoint: Endpoint, sequence: int, now: float) -> None:
         """Count it as lag when most subjects answer late. Timers alone understate a machine's overload."""
@@ -323,7 +333,8 @@ class Monitor:
     def _set_lateness(self, edge: Edge, late: float) -> None:
         edge.late = late
         if late or self._lateness:
-            self._lateness = sorted(other.late for other in self.edges.values())[(len(self.edges) - 1) // 2]
+            worst_first = sorted((other.late for other in self.edges.values()), reverse=True)
+            self._lateness = max(worst_first[max(len(worst_first) // 2, self._minority) :], default=0.0)
 
     def _lag_at(self, now: float) -> float:
         """Return the lag. Unlike that of timers, the lateness of answers lasts until the next probe."""

@@ -71,7 +71,7 @@ def test_an_answer_after_the_resend_is_noise(rtt, noisy):
     for subject in bench.subjects.values():
         subject.rtt = rtt
     bench.run(4.0)
-    assert bench.links.is_noisy(bench.now) is noisy
+    assert bool(bench.links.measure_noise(bench.now)) is noisy
 
 
 def test_slow_first_answers_and_slow_health_checks_are_no_noise():
@@ -82,16 +82,16 @@ def test_slow_first_answers_and_slow_health_checks_are_no_noise():
     for subject in bench.subjects.values():
         subject.rtt, subject.takes = 0.001, RESEND + 0.1
     bench.run(0.5)
-    assert not bench.links.is_noisy(bench.now)
+    assert not bench.links.measure_noise(bench.now)
     bench.run(5.0)
-    assert not bench.links.is_noisy(bench.now)
+    assert not bench.links.measure_noise(bench.now)
 
 
 def test_the_answer_of_another_process_is_no_noise():
     bench = with_silent_subject(settled())
     bench.monitor.answered(bench.one, NodeId(b"another process "), 0, bench.now)
     bench.monitor.answered(at(99), NodeId(b"another process "), 0, bench.now)
-    assert not bench.links.is_noisy(bench.now)
+    assert not bench.links.measure_noise(bench.now)
 
 
 @pytest.mark.parametrize("fault", ["silent", "unhealthy"])
@@ -118,14 +118,14 @@ def test_a_failed_health_check_is_no_missed_probe():
     for endpoint in bench.subjects.keys() - {bench.one}:
         bench.links.record(endpoint, bench.now, answered=False)
         bench.links.heard(endpoint, bench.now + 1, resent=True)
-    assert not bench.links.is_worse(bench.one, bench.now + 1)
+    assert bench.links.excuses(bench.one, bench.now + 1)
 
 
 @pytest.mark.parametrize("lags", [False, True])
 @pytest.mark.parametrize("size", [5, 6, 8])
 def test_late_answers_of_most_subjects_count_as_lag(size, lags):
     bench = settled(size)
-    slow = len(bench.subjects) // 2 + lags
+    slow = max(len(bench.subjects), size - 1) // 2 + lags  # a minority of the cluster may be slow itself
     for subject in list(bench.subjects.values())[:slow]:
         subject.rtt = RESEND + 0.1
     began = bench.now

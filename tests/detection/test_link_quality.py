@@ -3,7 +3,6 @@
 import pytest
 
 from rapid.detection.link_quality import (
-    CALM,
     MEMORY,
     MISSES,
     PROOF,
@@ -20,7 +19,16 @@ ONE, *OTHERS = [Endpoint("10.0.0.1", 7000 + number) for number in range(9)]
 def watched(others=8, interval=1.0):
     links = LinkQuality(interval)
     links.watch((), [ONE, *OTHERS[:others]])
+    links.minority = others + 1
     return links
+
+
+def is_worse(links, subject, now):
+    return not (links.has_recovered(subject) or links.excuses(subject, now))
+
+
+def is_noisy(links, now, besides=None, reported_at=None):
+    return links.measure_noise(now, besides, reported_at) > 0
 
 
 def miss(links, subjects, times, *, at=0.0, answer_at=None):
@@ -43,24 +51,24 @@ def test_a_subject_must_miss_four_times_as_many_probes_as_the_others(misses, wor
     links = watched()
     miss(links, OTHERS, 2, answer_at=1.0)
     miss(links, [ONE], misses)
-    assert links.is_worse(ONE, 2.0) is worse
+    assert is_worse(links, ONE, 2.0) is worse
 
 
 @pytest.mark.parametrize("silent", [1, 4, 8])
 def test_subjects_that_stay_silent_are_no_noise(silent):
     links = watched()
     miss(links, [ONE, *OTHERS[:silent]], 4)
-    assert links.is_worse(ONE, 2.0)
-    assert not links.is_noisy(2.0)
-    assert not links.explains(OTHERS[-1], 2.0, 2.0)
+    assert is_worse(links, ONE, 2.0)
+    assert not is_noisy(links, 2.0)
+    assert not links.excuses(OTHERS[-1], 2.0, 2.0)
 
 
 @pytest.mark.parametrize(("slow", "worse"), [(1, True), (6, True), (7, False)])
 def test_a_group_that_is_clearly_worse_than_two_others_is_no_noise(slow, worse):
     links = watched()
     miss(links, [ONE, *OTHERS[:slow]], 4, answer_at=1.0)
-    assert links.is_worse(ONE, 2.0) is worse
-    assert links.is_noisy(2.0, ONE) is not worse
+    assert is_worse(links, ONE, 2.0) is worse
+    assert is_noisy(links, 2.0, ONE) is not worse
 
 
 @pytest.mark.parametrize(("misses", "is_apart"), [(3, False), (4, True)])
@@ -70,7 +78,7 @@ def test_a_group_stands_apart_with_four_times_the_trouble(misses, is_apart):
     miss(links, OTHERS[1:4], 1, answer_at=1.0)
     miss(links, OTHERS[4:], misses, answer_at=1.0)
     miss(links, [ONE], 4)
-    assert links.is_worse(ONE, 2.0) is is_apart
+    assert is_worse(links, ONE, 2.0) is is_apart
 
 
 @pytest.mark.parametrize(
@@ -82,7 +90,7 @@ def test_a_silence_that_began_after_the_last_late_answer_is_no_noise(answers, be
     answer(links, OTHERS[:1], answers)
     miss(links, [ONE], 1, at=began)
     miss(links, [ONE], MISSES, at=6.0)
-    assert links.is_worse(ONE, 7.0) is worse
+    assert is_worse(links, ONE, 7.0) is worse
 
 
 @pytest.mark.parametrize(("later_misses", "worse"), [(MISSES - 1, False), (MISSES, True)])
@@ -91,25 +99,25 @@ def test_the_trouble_of_a_subject_that_answers_in_between_began_four_misses_ago(
     miss(links, [ONE, *OTHERS], 3, answer_at=1.0)
     answer(links, OTHERS[:1], PROOF)
     miss(links, [ONE], later_misses, at=5.0)
-    assert links.is_worse(ONE, 7.0) is worse
+    assert is_worse(links, ONE, 7.0) is worse
 
 
-@pytest.mark.parametrize(("answers", "worse"), [(CALM - 1, False), (CALM, True)])
+@pytest.mark.parametrize(("answers", "worse"), [(WINDOW - 1, False), (WINDOW, True)])
 def test_trouble_after_a_calm_is_not_compared_with_earlier_noise(answers, worse):
     links = watched()
     miss(links, OTHERS, 3, answer_at=1.0)
     answer(links, [ONE], answers)
     miss(links, [ONE], 4, at=5.0)
     answer(links, OTHERS[:1], at=6.0, late=True)
-    assert links.is_worse(ONE, 7.0) is worse
+    assert is_worse(links, ONE, 7.0) is worse
 
 
 @pytest.mark.parametrize("interval", [1.0, 2.0])
 def test_noise_explains_nothing_for_longer_than_the_window(interval):
     links, end = watched(interval=interval), WINDOW * interval
     miss(links, [ONE, *OTHERS], 2, answer_at=1.0)
-    assert [links.is_worse(ONE, now) for now in (end + 0.9, end + 1)] == [False, True]
-    assert [links.is_noisy(now) for now in (end + 0.9, end + 1)] == [True, False]
+    assert [is_worse(links, ONE, now) for now in (end + 0.9, end + 1)] == [False, True]
+    assert [is_noisy(links, now) for now in (end + 0.9, end + 1)] == [True, False]
 
 
 @pytest.mark.parametrize("fault", ["silent", "unhealthy", "refusing"])
@@ -120,14 +128,14 @@ def test_a_long_silence_a_failed_health_check_and_refusals_count_in_any_noise(fa
     for _ in range(REFUSALS - 1):
         links.refused(ONE)
     now = WINDOW - 0.1
-    assert (links.is_worse(ONE, now), links.explains(ONE, now, 5.0)) == (False, True)
+    assert (is_worse(links, ONE, now), links.excuses(ONE, now, 5.0)) == (False, True)
     if fault == "unhealthy":
         links.record(ONE, 2.0, answered=True, healthy=False)
     elif fault == "refusing":
         links.refused(ONE)
     else:
         now = WINDOW
-    assert (links.is_worse(ONE, now), links.explains(ONE, now, 5.0)) == (True, False)
+    assert (is_worse(links, ONE, now), links.excuses(ONE, now, 5.0)) == (True, False)
 
 
 @pytest.mark.parametrize("answers", ["in time", "late"])
@@ -142,7 +150,7 @@ def test_any_answer_ends_a_silence_and_a_series_of_refusals(answers):
     else:
         links.record(ONE, 1.0, answered=True)
     links.refused(ONE)
-    assert not links.is_worse(ONE, WINDOW + 1.0)
+    assert not is_worse(links, ONE, WINDOW + 1.0)
 
 
 def test_on_a_sound_network_the_failure_detector_decides_until_the_subject_has_recovered():
@@ -150,9 +158,9 @@ def test_on_a_sound_network_the_failure_detector_decides_until_the_subject_has_r
     links = watched()
     for _ in range(2):
         for _ in range(RECOVERED_AFTER):
-            assert links.is_worse(ONE, 1.0)
+            assert is_worse(links, ONE, 1.0)
             answer(links, [ONE])
-        assert not links.is_worse(ONE, 1.0)
+        assert not is_worse(links, ONE, 1.0)
         links.distrust(ONE)
 
 
@@ -160,7 +168,7 @@ def test_misses_leave_the_window():
     links = watched()
     miss(links, OTHERS, 5, answer_at=1.0)
     miss(links, [ONE], 2 * WINDOW, answer_at=1.0)
-    assert not links.is_worse(ONE, 2.0)
+    assert not is_worse(links, ONE, 2.0)
 
 
 @pytest.mark.parametrize(("late", "noisy"), [([1, 1], False), ([3], False), ([2, 1], True)])
@@ -168,35 +176,25 @@ def test_noise_is_a_trouble_of_three_among_a_quarter_of_the_subjects(late, noisy
     links = watched()
     for subject, times in zip(OTHERS, late, strict=False):
         answer(links, [subject], times, late=True)
-    assert links.is_noisy(2.0) is links.explains(ONE, 2.0, 2.0) is noisy
-    assert not links.is_noisy(2.0, besides=OTHERS[0])
+    assert is_noisy(links, 2.0) is links.excuses(ONE, 2.0, 2.0) is noisy
+    assert not is_noisy(links, 2.0, besides=OTHERS[0])
 
 
 def test_noise_explains_only_reports_whose_misses_it_has_lasted_into():
     links = watched()
     miss(links, OTHERS, 1, answer_at=1.0)
     answer(links, OTHERS[:1], PROOF)
-    assert [links.explains(ONE, 9.0, at) for at in (MISSES + 1.9, MISSES + 2)] == [True, False]
+    assert [links.excuses(ONE, 9.0, at) for at in (MISSES + 1.9, MISSES + 2)] == [True, False]
 
 
-@pytest.mark.parametrize(
-    ("others", "late", "explains"),
-    [
-        ([0, 0, 3, 3], 0, True),
-        ([0, 0, 3, 3], 1, False),
-        ([0, 1, 1, 3], 3, True),
-        ([1, 1, 1, 3], 4, False),
-        ([0, 0, 0, 3, 3], 0, True),
-        ([0, 0, 0, 0, 3, 3], 0, False),
-    ],
-)
-def test_an_observer_objects_for_a_subject_that_is_not_much_worse_than_its_best_third(others, late, explains):
-    links = watched(len(others))
-    for subject, misses in zip(OTHERS, others, strict=False):
-        miss(links, [subject], misses, answer_at=1.0)
+@pytest.mark.parametrize("reported_at", [None, 2.0], ids=["report", "objection"])
+@pytest.mark.parametrize(("late", "excuses"), [(3, True), (4, False)])
+def test_reports_and_objections_pass_the_same_test(reported_at, late, excuses):
+    links = watched(4)
+    miss(links, OTHERS[:2], 2, answer_at=1.0)
     answer(links, [ONE], late, late=True)
     miss(links, [ONE], 2)
-    assert links.explains(ONE, 2.0, 2.0) is explains
+    assert links.excuses(ONE, 2.0, reported_at) is excuses
 
 
 @pytest.mark.parametrize("late", [False, True])
@@ -205,7 +203,7 @@ def test_an_observer_objects_for_a_subject_that_answers_in_time_again(late):
     miss(links, OTHERS[:3], 1, answer_at=1.0)
     miss(links, [ONE], 8)
     answer(links, [ONE], RECOVERED_AFTER, late=late)
-    assert links.explains(ONE, 2.0, 2.0) is not late
+    assert links.excuses(ONE, 2.0, 2.0) is not late
 
 
 def test_the_network_is_degraded_when_most_answer_late_repeatedly_and_until_the_noise_ends():
@@ -219,8 +217,8 @@ def test_the_network_is_degraded_when_most_answer_late_repeatedly_and_until_the_
 
 def test_a_member_without_subjects_sees_a_sound_network():
     links = LinkQuality(1.0)
-    assert not any((links.is_noisy(0.0), links.is_degraded(0.0), links.is_worse(ONE, 0.0)))
-    assert not links.explains(ONE, 0.0, 0.0)
+    assert not any((is_noisy(links, 0.0), links.is_degraded(0.0), is_worse(links, ONE, 0.0)))
+    assert not links.excuses(ONE, 0.0, 0.0)
 
 
 @pytest.mark.parametrize(
@@ -255,9 +253,9 @@ def test_trouble_counts_for_one_window_of_probes(recovers):
     miss(links, OTHERS[:1], 1)
     answer(links, OTHERS[1:2], late=True)
     for _ in range(WINDOW):
-        assert links.is_noisy(2.0)
+        assert is_noisy(links, 2.0)
         links.record(recovers, 1.0, answered=True)
-    assert not links.is_noisy(2.0)
+    assert not is_noisy(links, 2.0)
 
 
 @pytest.mark.parametrize(("reported_at", "noisy"), [(3.4, True), (3.5, False)])
@@ -265,22 +263,22 @@ def test_the_misses_before_a_report_are_counted_in_probe_intervals(reported_at, 
     links = watched(interval=0.5)
     answer(links, OTHERS, late=True)
     answer(links, OTHERS, 2)
-    assert links.is_noisy(4.0, reported_at=reported_at) is noisy
+    assert is_noisy(links, 4.0, reported_at=reported_at) is noisy
 
 
 def test_a_calm_leaves_nothing_of_the_earlier_noise():
     links = watched()
     answer(links, OTHERS, 2, late=True)
-    answer(links, [ONE], CALM)
+    answer(links, [ONE], WINDOW)
     miss(links, [ONE], 1)
-    assert not links.is_noisy(2.0, ONE)
+    assert not is_noisy(links, 2.0, ONE)
 
 
 def test_the_trouble_of_a_subject_is_no_noise_that_excuses_it():
     links = watched(1)
     miss(links, [ONE], 2, answer_at=1.0)
-    assert links.is_worse(ONE, 2.0)
-    assert not links.explains(ONE, 2.0, 2.0)
+    assert is_worse(links, ONE, 2.0)
+    assert not links.excuses(ONE, 2.0, 2.0)
 
 
 @pytest.mark.parametrize("is_heard", [False, True])
@@ -289,9 +287,9 @@ def test_an_answer_begins_the_count_of_refusals_at_zero(is_heard):
     miss(links, OTHERS, 2, answer_at=1.0)
     links.heard(ONE, 1.0, resent=False) if is_heard else links.record(ONE, 1.0, answered=True)
     for _ in range(REFUSALS):
-        assert not links.is_worse(ONE, 2.0)
+        assert not is_worse(links, ONE, 2.0)
         links.refused(ONE)
-    assert links.is_worse(ONE, 2.0)
+    assert is_worse(links, ONE, 2.0)
 
 
 @pytest.mark.parametrize("is_refused", [False, True])
@@ -299,9 +297,9 @@ def test_a_subject_recovers_only_by_the_answers_after_its_failure(is_refused):
     links = watched()
     links.refused(ONE) if is_refused else miss(links, [ONE], 1)
     for _ in range(RECOVERED_AFTER):
-        assert links.is_worse(ONE, 2.0)
+        assert is_worse(links, ONE, 2.0)
         answer(links, [ONE])
-    assert not links.is_worse(ONE, 2.0)
+    assert not is_worse(links, ONE, 2.0)
 
 
 @pytest.mark.parametrize("lates", [(False, False, True), (False, True, False)])
@@ -311,16 +309,26 @@ def test_only_the_last_answer_of_a_recovered_subject_must_be_in_time(lates):
     miss(links, [ONE], 8)
     for late in lates:
         answer(links, [ONE], late=late)
-    assert links.explains(ONE, 2.0, 2.0) is not lates[-1]
+    assert links.excuses(ONE, 2.0, 2.0) is not lates[-1]
 
 
-@pytest.mark.parametrize(("good", "explains"), [(2, True), (3, False)])
-def test_the_best_third_of_eight_subjects_ends_with_the_third(good, explains):
-    links = watched()
-    miss(links, OTHERS[:good], 1, answer_at=1.0)
-    miss(links, OTHERS[good:], 2, answer_at=1.0)
-    miss(links, [ONE], 4)
-    assert links.explains(ONE, 2.0, 2.0) is explains
+@pytest.mark.parametrize(("steady", "is_apart"), [(2, False), (3, True)])
+@pytest.mark.parametrize("interruption", ["stall", "timely answer"])
+def test_one_good_subject_sets_apart_those_that_answer_steadily_but_late(interruption, steady, is_apart):
+    links, slow = watched(2), OTHERS[:1]
+    answer(links, slow, 2, late=True)
+    miss(links, slow, 2) if interruption == "stall" else answer(links, slow)
+    answer(links, slow, steady, late=True)
+    assert is_noisy(links, 2.0, ONE) is not is_apart
+
+
+@pytest.mark.parametrize("succeeds_once", [False, True])
+def test_late_answers_excuse_missed_probes_for_two_windows_at_most(succeeds_once):
+    links, end = watched(1), 2.0 * WINDOW
+    miss(links, [ONE], 1)
+    answer(links, [ONE], succeeds_once)
+    miss(links, [ONE, OTHERS[0]], 4, at=end - 1, answer_at=end - 0.5)
+    assert [links.excuses(ONE, now) for now in (end - 0.1, end)] == [True, succeeds_once]
 
 
 def test_trouble_that_rises_by_degrees_sets_no_group_apart():
@@ -329,4 +337,4 @@ def test_trouble_that_rises_by_degrees_sets_no_group_apart():
     miss(links, OTHERS[1:2], 1, answer_at=1.0)
     miss(links, OTHERS[2:], 2, answer_at=1.0)
     miss(links, [ONE], 4)
-    assert not links.is_worse(ONE, 2.0)
+    assert not is_worse(links, ONE, 2.0)

@@ -97,11 +97,11 @@ class Epoch:
         self._next_step = Timer()
         """When to continue with the backlog or with a large proposal."""
         self._own = OwnReports(me)
-        self._is_current = configuration.level >= LEVEL_0_3
+        self._all_object = configuration.level >= LEVEL_0_3
         """Whether all members object to reports, so that they propose alike."""
-        is_noisy = context.links.is_noisy if self._is_current else None
+        measure_noise = context.links.measure_noise if self._all_object else None
         self._reinforcement = Reinforcement(
-            self.detector, settings.reinforcement_timeout, context.stats, is_noisy
+            self.detector, settings.reinforcement_timeout, context.stats, measure_noise
         )
         self._proposer = proposer = Proposer(
             context, configuration, self.detector, self.gossip, self.agreement, self._convergecast, now
@@ -274,7 +274,9 @@ class Epoch:
         report = self._own.standing(subject)
         if report is None or report.reason is AlertReason.REPLACED:
             return
-        if self._context.links.is_worse(subject, now) and now < report.at + self._settings.report_lifetime:
+        links = self._context.links
+        is_cleared = links.has_recovered(subject) or links.excuses(subject, now)
+        if not is_cleared and now < report.at + self._settings.report_lifetime:
             return
         is_proposed = any(cut.removed or not cut.size for cut in self.agreement.proposals.values())
         has_expired = report.at == -inf
@@ -297,8 +299,13 @@ class Epoch:
             self._flood(now)
         if not self.awaits_majority:  # gossip may have waited for this address since before the restart
             self._quorum_check.heard(source, now)
-        if self._sweep is not None and self._sweep.due < inf and self._sweep.heard(source, now):
+        was_unreachable = self._sweep is not None and self._sweep.heard(source, now)
+        if was_unreachable:
             self._report_sweep(source, now)
+        # the alerts of an outage arrive before any answer; but a few voters may outlive all their subjects
+        self._context.links.on_message(
+            source, now, was_missing=was_unreachable or self.configuration.all_vote
+        )
         for alert in batch.alerts:
             if not self.detector.knows(alert):
                 self._add_alert(alert, source, now)
@@ -317,9 +324,9 @@ class Epoch:
 
     def on_ack(self, peer: Endpoint, node_id: NodeId, now: float) -> None:
         """A process has answered a probe."""
-        if self._own.standing(peer) and len(silent := self._own.find_all_silent(self._settings.k)) > 1:
-            # this member was cut off; withdrawn one by one, its reports would single out the last subject
-            for subject in silent:
+        for subject in self._own.list_reported():
+            # withdrawn one by one, the reports of an outage would single out the last subject
+            if self._context.links.may_be_stalled(subject, now):
                 self.expire_report(subject, now)
         self._review(peer, now)
         if self._resumption is not None:
@@ -328,6 +335,7 @@ class Epoch:
             return
         member = self.configuration.member(peer)
         if member is not None and member.node_id == node_id and self._sweep.heard(peer, now):
+            self._context.links.on_message(peer, now, was_missing=True)
             self._report_sweep(peer, now)
 
     def expire_report(self, peer: Endpoint, now: float) -> None:
@@ -477,17 +485,17 @@ class Epoch:
     def _objects(self, reports: SubjectReports, now: float) -> bool:
         """Return whether the network explains the reports: it is noisy, and the subject is no worse here."""
         links, subject = self._context.links, reports.subject.endpoint
-        if not self._is_current or not reports.removes or reports.leaving:
+        if not self._all_object or not reports.removes or reports.leaving:
             return False
         since = self._reinforcement.unstable_since((subject, reports.subject.node_id))
-        return links.explains(subject, now, since)
+        return links.excuses(subject, now, since)
 
     def _advance_sweep(self, now: float) -> None:
         """Advance the sweep: send its probes, and report the members that stayed silent."""
         sweep = self._sweep
         if sweep is None or now < sweep.due:
             return
-        probed, silent = sweep.wake(self.detector, now, noisy=self._context.links.is_noisy(now))
+        probed, silent = sweep.wake(self.detector, now, noisy=self._context.links.measure_noise(now) > 0)
         for member in probed:
             self._context.probe(member)
         for member in silent:

@@ -85,11 +85,9 @@ class OwnReports:
         report = self._down.get(subject)
         return report if report is not None and report.rings else None
 
-    def find_all_silent(self, k: int) -> list[Endpoint]:
-        """Return this member's subjects if it reports them as silent on all ``k`` rings, or else none."""
-        silent = [one for one in self._down.values() if one.rings and one.reason is AlertReason.SILENT]
-        is_all = sum(report.rings.bit_count() for report in silent) >= k
-        return [report.subject.endpoint for report in silent] if is_all else []
+    def list_reported(self) -> list[Endpoint]:
+        """Return the subjects that this member reports as failed."""
+        return [subject for subject, report in self._down.items() if report.rings]
 
     def objects(self, subject: Endpoint) -> bool:
         """Return whether this member has objected to the reports of the subject, and not made one since."""

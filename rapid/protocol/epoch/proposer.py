@@ -32,6 +32,8 @@ class Proposer:
     - Updates and writes wait only briefly for unstable subjects.
     - An unstable joiner delays removals for ``batch_max_delay`` at most, because its observers may have
       failed.
+    - After an outage, removals wait until the connections have recovered. The alerts of the outage arrive
+      first, and their withdrawals later.
 
     The caller wakes it when one of its ``timers`` is due. A method that returns True asks the caller to
     evaluate the alerts again.
@@ -49,14 +51,15 @@ class Proposer:
     ) -> None:
         self._settings = context.settings
         self._stats = context.stats
+        self._links = context.links
         self._configuration = configuration
         self._detector = detector
         self._gossip = gossip
         self._agreement = agreement
         self._convergecast = convergecast
         # members of older releases neither hurry nor wait for staying voters, and would propose other cuts
-        self._is_current = configuration.level >= LEVEL_0_3
-        self._hurries = self._is_current and configuration.votes(context.me)
+        self._all_hurry = configuration.level >= LEVEL_0_3
+        self._hurries = self._all_hurry and configuration.votes(context.me)
         self._crowded_after = now + CROWDED_AFTER
         self._routine_since = inf
         """When the first update or write arrived."""
@@ -153,13 +156,19 @@ class Proposer:
         if cut is None and now >= self._crowded_after and detector.is_crowded:
             cut = Cut.of()
         self._stats["implicit_alerts"] += detector.implicit - inferred
+        if cut is not None and self._removes_stalled(cut, now):
+            cut, self._delay.due = None, now + self._settings.probe_retry
         # once another voter has proposed, waiting could only fail the fast round
-        waits = self._is_current and cut is not None and cut.digest not in proposals
+        waits = self._all_hurry and cut is not None and cut.digest not in proposals
         if not self.departures.permit(cut if waits else None, now) or cut is None:
             return None
         self._routine_timeout.stop()
         self._stats["epoch_resets_proposed"] += cut.size == 0
         return cut
+
+    def _removes_stalled(self, cut: Cut, now: float) -> bool:
+        """Return whether the cut removes a member as failed whose silence a recent outage explains."""
+        return any(self._links.may_be_stalled(one.endpoint, now) and not one.left for one in cut.removed)
 
     def _restart_routine_timeout(self, now: float) -> None:
         """Set the time at which updates and writes pass unstable subjects: when alerts have stopped."""

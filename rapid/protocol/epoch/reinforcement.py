@@ -42,8 +42,8 @@ class Reinforcement:
     only observers that are reported on as many rings themselves, the reports are suppressed instead.
     ``due`` is the next time to :meth:`wake`.
 
-    ``is_noisy`` tells whether the network is noisy, apart from one subject that became unstable at a given
-    time. With None, as among members of older releases, every subject expires at its second review.
+    ``measure_noise`` is :meth:`LinkQuality.measure_noise`. With None, as among members of older releases,
+    every subject expires at its second review.
     """
 
     def __init__(
@@ -51,12 +51,12 @@ class Reinforcement:
         detector: CutDetector,
         timeout: float,
         stats: Counter[str],
-        is_noisy: Callable[[float, Endpoint, float], bool] | None = None,
+        measure_noise: Callable[[float, Endpoint, float], float] | None = None,
     ) -> None:
         self._detector = detector
         self._timeout = timeout
         self._stats = stats
-        self._is_noisy = is_noisy
+        self._measure_noise = measure_noise
         self._watches: dict[Process, _Watch] = {}
         """The subjects in the order of their next review. Some may no longer be unstable."""
         self._not_before = -inf
@@ -92,7 +92,7 @@ class Reinforcement:
 
     def on_refusal(self, now: float) -> None:
         """Handle a report of a refused connection. Further ones prolong the wait, as they may be related."""
-        if self._is_noisy is not None:
+        if self._measure_noise is not None:
             self._refusals_at = now + REFUSAL_WAIT * self._timeout
             self._reschedule()
 
@@ -109,7 +109,7 @@ class Reinforcement:
                 detector.acquit(process)
             elif not detector.is_actionable(reports):
                 self._stats["reports_suppressed"] += 1
-                detector.acquit(process)
+                detector.acquit(process)  # an earlier verdict rested on reports that are no longer credible
                 detector.suppress(reports)
             else:
                 watch.since, watches[process] = now, watch
@@ -122,17 +122,17 @@ class Reinforcement:
 
     def _expire_refusing(self, now: float) -> None:
         self._refusals_at = inf
-        assert self._is_noisy is not None, "older releases wait for all reviews"
+        assert self._measure_noise is not None, "older releases wait for all reviews"
         for reports in self._detector.refusing:
-            if self._is_noisy(now, reports.subject.endpoint, -inf):
+            if self._measure_noise(now, reports.subject.endpoint, -inf):
                 self._stats["unstable_subjects_expired"] += 1
                 self._detector.expire(reports)
 
     def _review(self, watch: _Watch, reports: SubjectReports, now: float) -> None:
         needed, opposed = UNOPPOSED, False
-        if self._is_noisy is not None and reports.removes and not reports.leaving:
+        if self._measure_noise is not None and reports.removes and not reports.leaving:
             opposed = self._detector.is_opposed(reports)
-            if self._is_noisy(now, reports.subject.endpoint, watch.began):
+            if self._measure_noise(now, reports.subject.endpoint, watch.began):
                 needed = UNOPPOSED_IN_NOISE
         watch.reviews += 1
         watch.unopposed = 0 if opposed else watch.unopposed + 1

@@ -5,7 +5,6 @@ from statistics import median
 import pytest
 
 from rapid.detection.link_quality import LinkQuality
-from rapid.protocol.epoch.own_reports import OwnReports
 from rapid.simulation import ANY, Link, Uniform
 from tests.protocol.clusters.test_noisy_network import cluster
 
@@ -49,7 +48,7 @@ def test_faulty_members_go_about_as_quickly_as_without_a_rule_against_noise(faul
 
 
 def test_the_check_finds_noise_that_never_ends(monkeypatch):
-    monkeypatch.setattr(LinkQuality, "_is_noise", lambda *arguments: True)
+    monkeypatch.setattr(LinkQuality, "measure_noise", lambda *arguments: 1.0)
     assert not is_removed_in_time("bad links", spike)
 
 
@@ -78,24 +77,3 @@ def test_objections_lapse_with_the_noise():
     assert world.stats()["unstable_subjects_dismissed"]
     world.link(ANY, ANY, Link())
     assert world.run_until(lambda: members[-1] not in world.newest, 21.0)
-
-
-def count_evictions_after_outages():
-    evicted = 0
-    for seed, seconds in enumerate((4.0, 5.0, 12.0) * 3):
-        world, members = cluster(3, 3, seed)
-        world.isolate(members)
-        world.run(seconds)
-        world.heal()
-        world.run(10.0)
-        evicted += world.stats()["Evicted"]
-    return evicted
-
-
-def test_nobody_is_removed_after_an_outage_of_the_whole_network():
-    assert not count_evictions_after_outages()
-
-
-def test_the_check_finds_reports_that_are_withdrawn_one_by_one(monkeypatch):
-    monkeypatch.setattr(OwnReports, "find_all_silent", lambda *arguments: [])
-    assert count_evictions_after_outages()

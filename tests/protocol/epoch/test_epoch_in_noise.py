@@ -381,8 +381,12 @@ def test_the_full_state_goes_to_the_voter_that_is_probed():
 @pytest.mark.parametrize("silent", [2, 0], ids=["two subjects", "all subjects"])
 def test_a_member_that_was_cut_off_withdraws_all_reports_at_the_first_answer(silent):
     alone = member()
-    subjects = [number for number in range(1, 10) if alone.rings(number)][: silent or None]
-    for number in subjects:
+    subjects, links = [number for number in range(1, 10) if alone.rings(number)], alone.context.links
+    links.watch((), list(map(at, subjects)))
+    links.minority = 4
+    for number in subjects[: silent or None]:
+        links.record(at(number), -3.0, answered=False)
         alone.report(number, 1.0)
+    links.on_message(at(subjects[0]), 1.1)
     alone.epoch.on_ack(at(subjects[0]), alone.member(subjects[0]).node_id, 1.1)
-    assert alone.stats["reports_withdrawn"] == (1 if silent else len(subjects))
+    assert alone.stats["reports_withdrawn"] == (0 if silent else len(subjects))
