@@ -21,6 +21,9 @@ gRPC wakes several threads at this interval for each connection, also for one th
 KEEPALIVE = 5.0
 """Seconds without data after which a connection to a peer is pinged, and seconds that the answer may take. So
 a broken connection is found, and replaced once the link is healed, without waiting for TCP's timeouts."""
+KEEPALIVE_INTERVALS = 2.5
+"""Probe intervals before that ping, if they take longer. A reliable subject is probed in every second
+interval, and pings in between would double an idle member's traffic."""
 SERVER_KEEPALIVE = 60.0
 """Seconds without data after which a connection from a peer is pinged. A living peer pings earlier."""
 SERVER_PING_TIMEOUT = 10.0
@@ -52,17 +55,21 @@ def server_options(settings: Settings, connections: int) -> Options:
 
 def channel_options(settings: Settings, connect_timeout: float) -> Options:
     """Return the options of a channel to a peer."""
-    return _channel_options(settings.message_limit, connect_timeout)
+    keepalive = max(KEEPALIVE, KEEPALIVE_INTERVALS * settings.probe_interval)
+    return _channel_options(settings.message_limit, connect_timeout, keepalive)
 
 
 def call_channel_options(connect_timeout: float) -> Options:
     """Return the options of a channel that carries calls."""
-    return [*_channel_options(CALL_FRAME, connect_timeout), ("grpc.http2.lookahead_bytes", CALL_WINDOW)]
-
-
-def _channel_options(frame_limit: int, connect_timeout: float) -> Options:
     return [
-        *_common_options(frame_limit, KEEPALIVE, KEEPALIVE),
+        *_channel_options(CALL_FRAME, connect_timeout, KEEPALIVE),
+        ("grpc.http2.lookahead_bytes", CALL_WINDOW),
+    ]
+
+
+def _channel_options(frame_limit: int, connect_timeout: float, keepalive: float) -> Options:
+    return [
+        *_common_options(frame_limit, keepalive, KEEPALIVE),
         # each channel has its own connection, and connects at once, without the backoff of an earlier one
         ("grpc.use_local_subchannel_pool", 1),
         ("grpc.enable_http_proxy", 0),

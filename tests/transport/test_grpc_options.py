@@ -112,6 +112,18 @@ async def test_an_idle_stream_is_pinged_for_ever_and_survives(monkeypatch: pytes
 
 
 @on_library_loop
+async def test_no_ping_falls_between_slow_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(grpc_options, "KEEPALIVE", 1.0)
+    slow, quick = Settings.lan(probe_interval=20), Settings.local()
+    async with peer(settings=slow) as a, peer(settings=quick) as b, relay(b.me) as to_b, relay(a.me) as to_a:
+        a.say(to_b.at)
+        await until(lambda: b.messages)
+        b.say(to_a.at)
+        await until(lambda: to_a.pings["client"] >= 2)
+        assert not to_b.pings["client"]
+
+
+@on_library_loop
 async def test_each_channel_has_its_own_connection_and_ignores_proxies(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
