@@ -44,6 +44,8 @@ def explain_join(reason: str, seed_errors: Sequence[str]) -> str:
     # the refusal is in the seed's words, in which "its" means the joiner
     mismatch = _MISMATCH.search(reason)
     remedy = [f"give this process the cluster's {mismatch[1]}={mismatch[2]}"] if mismatch else []
+    if "its probes went unanswered" in reason:
+        remedy.append("check the advertised address, the firewalls and the MTU, since those probes are large")
     return "; ".join([reason, *remedy, *seed_errors])
 
 

@@ -76,5 +76,6 @@ async def test_joiners_that_cannot_receive_the_view_stay_out(network, members, j
         joins = (network.add(address, metadata=metadata) for address in addresses)
         errors = await asyncio.gather(*joins, return_exceptions=True)
     assert all(isinstance(error, rapid.JoinError) for error in errors)
+    assert any("MTU" in str(error) for error in errors)
     assert service.runs_on(running)
     assert (await network.add(addresses[0])).view.size == members + 1

@@ -37,10 +37,12 @@ class Net:
     def now(self) -> float:
         return self.time.now
 
-    def add(self, number: int, *seeds: int, votes: bool = True) -> Node:
+    def add(self, number: int, *seeds: int, votes: bool = True, **options) -> Node:
         """A new process at this address; it joins through the seeds, or founds without any."""
         endpoint = at(number)
-        node = new_node(endpoint, self.settings, Random(self.rng.random()), votes=votes, checks=self._checks)
+        node = new_node(
+            endpoint, self.settings, Random(self.rng.random()), votes=votes, checks=self._checks, **options
+        )
         self.nodes[endpoint] = node
         self.events[endpoint] = []
         if seeds:
