@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
 from math import ceil, inf
 from typing import TYPE_CHECKING
@@ -22,6 +23,7 @@ from rapid.protocol.outputs import (
 from rapid.protocol.recovery.listing import wait_for_lag
 from rapid.runtime import causes
 from rapid.runtime.journal import REMOVALS
+from rapid.runtime.seeds import PROVIDER
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.survey import find_grantor, lock_blocks
 from rapid.views.removals import main_reason
@@ -190,8 +192,12 @@ class Watchdog:
             f"give discovery.witness() a wait of five times the name cache's lifetime, at least "
             f"{wait_for_lag(lag, self.node.settings):.0f} s, or use discovery.kubernetes()"
         )
-        log.warning(
-            "the witness lags behind", local=str(self.driver.transport.me), seconds=lag, remedy=remedy
+        log.report(
+            logging.WARNING,
+            "the witness lags behind",
+            local=str(self.driver.transport.me),
+            seconds=lag,
+            remedy=remedy,
         )
         self.feed.problems["lag"] = (
             f"the witness has lagged by {lag} s, so work can have two owners: {remedy}"
@@ -280,7 +286,8 @@ class Watchdog:
             self._could_work_since = now
             is_young = now - self.started_at < WARM_UP * (self.options.witness_wait or 0.0)
             self.lease.is_warming_up = is_young and not self._was_cleared
-            return f"no exclusive work runs here, because {obstacle}"
+            failures = [error for error in self.driver.seed_errors() if error.startswith(PROVIDER)]
+            return "; ".join([f"no exclusive work runs here, because {obstacle}", *failures])
         self._was_cleared = True
         since = max(self._could_work_since, self._pause[0])
         limit = BLOCKED_AFTER * self.lease.durations.longest

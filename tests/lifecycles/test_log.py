@@ -43,3 +43,13 @@ async def test_the_remedy_for_a_lost_quorum_is_that_the_platform_drops_the_voter
     await asyncio.sleep(30)
     (remedy,) = logged(network, "quorum lost", "remedy", survivor)
     assert "the witness has not listed the missing voters for 14 s" in remedy
+
+
+@virtual
+async def test_the_status_shows_why_the_witness_cannot_be_asked(network):
+    def refuse(pod, addresses):
+        raise PermissionError("apply this Role")
+
+    service = await start(network, 1)
+    service.distort = refuse
+    await network.until(lambda: "apply this Role" in (service.pods[0].cluster.status.reason or ""), 12)

@@ -110,8 +110,8 @@ class PodLister:
             self._lock.release()
 
     def _list(self) -> list[Endpoint]:
-        if (pause := self._paused_until - clock()) > 0:
-            raise OSError(f"the API server of Kubernetes has asked for a pause of {pause:.0f} s more")
+        if clock() < self._paused_until:
+            raise OSError("the API server of Kubernetes has asked for a pause (Retry-After)")
         session = self._open_session()
         try:
             # a key without a value reaches the server as it is written
