@@ -318,14 +318,14 @@ $(OPENSSH)/.installed:
 	cd $(OPENSSH) && for package in *.deb; do dpkg-deb --extract $$package . && rm $$package; done
 	@touch $@
 
-kubernetes-servers: $(KUBERNETES)/.installed
+kubernetes-servers: $(KUBERNETES)/.installed-with-dns
 	@.ci/need ip:iproute2 nft:nftables
 
-$(KUBERNETES)/.installed:
+$(KUBERNETES)/.installed-with-dns:
 	@test -n "$(CONDA)" || { echo "the control plane comes from conda-forge: install micromamba, mamba or conda" >&2; exit 1; }
 	rm -rf $(KUBERNETES)
 	$(CONDA) create --quiet --yes --prefix $(KUBERNETES) --override-channels --channel conda-forge \
-		kubernetes-server=$(KUBERNETES_VERSION) kubernetes-client=$(KUBERNETES_VERSION) etcd bubblewrap
+		kubernetes-server=$(KUBERNETES_VERSION) kubernetes-client=$(KUBERNETES_VERSION) etcd bubblewrap coredns
 	@touch $@
 
 build/tooz/.installed: examples/tooz_driver/rapid_tooz.py examples/tooz_driver/pyproject.toml | $(VENV)/.uv

@@ -1,20 +1,40 @@
-# A service that heals itself: a plain Deployment of any size, with the platform as witness (docs/containers.md).
-# The container runs replica.py, which lies beside this file. Replace the image and the command, and create the secret:
+# A web service that heals itself: a plain Deployment of any size, with the API as witness (docs/containers.md).
+# The container runs web.py, which lies beside this file. Replace the image and the command, and create the secret:
 #
 #   openssl rand -hex 32 | kubectl create secret generic rapid-secret --from-file=secret=/dev/stdin
 #   kubectl apply -f deployment.yaml
-#
-# This service lists the replicas. It must not publish addresses that are not ready: those of a lost node would stay.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: shop
+  labels: {app.kubernetes.io/name: shop}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: shop
+  labels: {app.kubernetes.io/name: shop}
+rules:
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: shop
+  labels: {app.kubernetes.io/name: shop}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: shop}
+subjects:
+  - {kind: ServiceAccount, name: shop}
+---
 apiVersion: v1
 kind: Service
 metadata:
-  name: shop-members
+  name: shop
   labels: {app.kubernetes.io/name: shop}
 spec:
-  clusterIP: None
   selector: {app.kubernetes.io/name: shop}
   ports:
-    - {name: rapid, port: 7400, targetPort: rapid}
+    - {name: http, port: 80, targetPort: http}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -23,8 +43,9 @@ metadata:
   labels: {app.kubernetes.io/name: shop}
 spec:
   replicas: 1
-  # a pod is ready before it has joined, so a rollout waits to see whether it fails
-  minReadySeconds: 15
+  # a release that cannot join replaces no pod
+  strategy:
+    rollingUpdate: {maxUnavailable: 0}
   selector:
     matchLabels: {app.kubernetes.io/name: shop}
   template:
@@ -32,11 +53,12 @@ spec:
       labels: {app.kubernetes.io/name: shop}
     spec:
       terminationGracePeriodSeconds: 30
-      automountServiceAccountToken: false
+      serviceAccountName: shop
       enableServiceLinks: false
-      # a lost query is repeated after one second, not five: a member that cannot ask for 8 s stops its work
-      dnsConfig:
-        options: [{name: timeout, value: "1"}]
+      # A pod that was unready when its node was lost stays listed until it is evicted, by default after 300 s.
+      tolerations:
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -51,7 +73,8 @@ spec:
       containers:
         - name: shop
           image: example.org/rapid-agent:0.5.0.dev0
-          command: [python, /opt/example/replica.py]
+          command: [uvicorn, "web:app", --app-dir=/opt/example]
+          args: ["--host=$(POD_IP)", --timeout-graceful-shutdown=10, --no-access-log]
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
@@ -59,29 +82,47 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: CLUSTER_NAME
               value: shop.$(POD_NAMESPACE)
-            # the final dot spares each look-up the search domains
-            - name: REPLICAS
-              value: shop-members.$(POD_NAMESPACE).svc.cluster.local.
+            - name: SELECTOR
+              value: app.kubernetes.io/name=shop
+            # Each worker is a member. Add a port for each further one: {name: rapid-2, containerPort: 7401}, ...
+            - name: WEB_CONCURRENCY
+              value: "1"
             - name: RAPID_SECRET
               valueFrom: {secretKeyRef: {name: rapid-secret, key: secret}}
           ports:
             - {name: rapid, containerPort: 7400}
-          # A process joins only once it is listed, so readiness must not depend on the cluster.
+            - {name: http, containerPort: 8000}
+          # uvicorn listens once the member has joined, which may take the join timeout of 30 s
+          startupProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 90
           readinessProbe:
-            tcpSocket: {port: rapid}
+            httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3
+          # A frozen process stays listed, and no new cluster begins exclusive work until it has ended.
+          livenessProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 3
+            failureThreshold: 3
+            terminationGracePeriodSeconds: 5
+          # requests keep arriving until all proxies have heard of the deletion
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           resources:
-            requests: {cpu: 100m, memory: 64Mi}
+            requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 384Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
 ---
-# Only replicas may connect to port 7400. The kubelet's probe comes from the node, which policies do not affect.
-# Add a rule for the clients of your application.
+# Only replicas may connect to the members' ports. If you restrict egress too, allow the API server.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -96,4 +137,6 @@ spec:
         - podSelector:
             matchLabels: {app.kubernetes.io/name: shop}
       ports:
-        - {protocol: TCP, port: rapid}
+        - {protocol: TCP, port: 7400, endPort: 7415}
+    - ports:
+        - {protocol: TCP, port: http}

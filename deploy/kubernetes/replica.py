@@ -1,4 +1,4 @@
-"""The program of deployment.yaml and compose.yaml: any number of replicas share exclusive shards."""
+"""The program of deployment-dns.yaml and compose.yaml: any number of replicas share exclusive shards."""
 
 import asyncio
 import json
@@ -33,15 +33,25 @@ async def work(shard: str, token: rapid.FencingToken) -> None:
         log("stopped", shard=shard, token=str(token))
 
 
+async def answer_probe(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Show the liveness probe that the event loop runs."""
+    await reader.read(4096)
+    writer.write(b'HTTP/1.0 200 OK\r\n\r\n{"live": true}')
+    writer.close()
+
+
 async def main() -> None:
+    host = os.environ.get("POD_IP") or socket.gethostbyname(socket.gethostname())
+    wait = float(os.environ.get("WITNESS_WAIT", "14"))
     cluster = rapid.Cluster(
-        rapid.Endpoint(os.environ.get("POD_IP") or socket.gethostbyname(socket.gethostname()), PORT),
-        seeds=discovery.witness(discovery.dns(os.environ["REPLICAS"], PORT)),
+        rapid.Endpoint(host, PORT),
+        seeds=discovery.witness(discovery.dns(os.environ["REPLICAS"], PORT), wait=wait),
         cluster_name=os.environ["CLUSTER_NAME"],
         tls=rapid.TLS.from_environment(),
     )
     cluster.subscribe(log_change)
-    async with cluster, rapid.shards(cluster, SHARDS, work):
+    probes = await asyncio.start_server(answer_probe, host, 8000)
+    async with probes, cluster, rapid.shards(cluster, SHARDS, work):
         await asyncio.Event().wait()  # at SIGTERM the member leaves, and the process ends
 
 

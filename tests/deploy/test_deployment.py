@@ -1,4 +1,4 @@
-"""The plain Deployment under Kubernetes' own controllers; run by `make kubernetes`.
+"""The Deployment with DNS as its witness, behind a cache of 30 s; run by `make kubernetes`.
 
 Its program has no handler for SIGTERM, and is PID 1. Nobody but the platform acts on the cluster.
 """
@@ -23,7 +23,11 @@ BROKEN = (
 
 
 class Deployment(Installation):
-    manifest = "deployment.yaml"
+    manifest = "deployment-dns.yaml"
+
+    def read_manifest(self):
+        # all pods share one cache here, so the default wait is enough
+        return super().read_manifest().replace('value: "160"', 'value: "14"')
 
     def scale(self, replicas):
         """Scale, wait until the replicas share the shards, and return their cluster id."""

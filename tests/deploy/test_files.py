@@ -199,11 +199,14 @@ def test_voters_keep_their_state_when_their_pods_stop(manifest: list[Resource], 
 
 @pytest.fixture
 def plain() -> list[Resource]:
-    return list(yaml.safe_load_all((DEPLOY / "kubernetes" / "deployment.yaml").read_text(encoding="utf-8")))
+    return list(
+        yaml.safe_load_all((DEPLOY / "kubernetes" / "deployment-dns.yaml").read_text(encoding="utf-8"))
+    )
 
 
 def test_the_deployment_matches_the_schemas(plain: list[Resource]) -> None:
-    for resource in plain:
+    web = yaml.safe_load_all((DEPLOY / "kubernetes" / "deployment.yaml").read_bytes())
+    for resource in (*plain, *web):
         kubernetes_validate.validate(resource, RELEASES[-1], strict=True)
 
 

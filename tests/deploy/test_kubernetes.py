@@ -17,9 +17,13 @@ from .processes import wait_until
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(600)]
 
 
+class DurableVoters(Installation):
+    dns_ttl = 5  # the default of CoreDNS; each replaced voter waits for the cache
+
+
 @pytest.fixture(scope="module")
 def applied(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Installation]:
-    with install(Installation, tmp_path_factory.mktemp("kubernetes")) as installation:
+    with install(DurableVoters, tmp_path_factory.mktemp("kubernetes")) as installation:
         installation.settle()
         yield installation
 

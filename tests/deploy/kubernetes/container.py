@@ -107,6 +107,9 @@ class Container:
             return False
         return True
 
+    def freeze(self) -> None:
+        self._send(signal.SIGSTOP)
+
     def kill(self) -> None:
         self._send(signal.SIGKILL)
         self._process.wait()

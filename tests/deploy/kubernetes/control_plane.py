@@ -1,4 +1,4 @@
-"""The real etcd, kube-apiserver and kube-controller-manager, on the loopback device of a private network."""
+"""The real etcd, kube-apiserver and kube-controller-manager, with RBAC, on a private network."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ import json
 import secrets
 import ssl
 import subprocess
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
-from http.client import HTTPSConnection
+from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,17 @@ Resource = dict[str, Any]
 
 PODS = "/api/v1/namespaces/default/pods"
 PORT = 6443
-CONTROLLERS = "statefulset,deployment,replicaset,disruption,serviceaccount,endpointslice"
+NODE_ADDRESS = "10.244.0.1"
+CONTROLLERS = (
+    "statefulset,deployment,replicaset,disruption,serviceaccount,endpointslice,"
+    "nodelifecycle,taint-eviction-controller"
+)
+AUDIT_POLICY = {
+    "apiVersion": "audit.k8s.io/v1",
+    "kind": "Policy",
+    "omitStages": ["RequestReceived"],
+    "rules": [{"level": "Metadata", "userGroups": ["system:serviceaccounts"]}],
+}
 
 
 class Refused(Exception):
@@ -35,18 +46,47 @@ class Refused(Exception):
 class Api:
     """A client of the API server, with the rights of an administrator."""
 
+    stop_server: Callable[[], None]
+    start_server: Callable[[], None]
+
     def __init__(self, directory: Path) -> None:
         self.token = secrets.token_hex(16)
         self.certificate = directory / "certificates" / "apiserver.crt"
         self.kubeconfig = directory / "kubeconfig"
         self._cache = directory / "cache"
+        self.audit_log = directory / "audit.log"
+        self._restarting = threading.Lock()
+
+    @contextmanager
+    def stopped(self) -> Iterator[None]:
+        """Kill the API server, and start it again after the block."""
+        with self._restarting:
+            self.stop_server()
+            try:
+                yield
+            finally:
+                self.start_server()
+
+    def list_requests_of(self, address: str) -> list[str]:
+        """Return the verb of each request that a pod has sent."""
+        events = map(json.loads, self.audit_log.read_text().split("\n")[:-1])
+        return [event["verb"] for event in events if address in event["sourceIPs"]]
 
     def request(self, method: str, path: str, body: Resource | None = None) -> Resource:
-        """Send a request, and return the response. Raises Refused."""
+        """Send a request, and return the response. Waits out a restart. Raises Refused."""
+        try:
+            return self._send(method, path, body)
+        except (OSError, HTTPException, Refused):
+            if not self._restarting.locked():
+                raise
+        with self._restarting:
+            return self._send(method, path, body)
+
+    def _send(self, method: str, path: str, body: Resource | None = None) -> Resource:
         media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": media_type}
         context = ssl.create_default_context(cafile=self.certificate)
-        with closing(HTTPSConnection("127.0.0.1", PORT, context=context, timeout=60)) as connection:
+        with closing(HTTPSConnection(NODE_ADDRESS, PORT, context=context, timeout=60)) as connection:
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
             text = response.read().decode()
@@ -66,7 +106,7 @@ class Api:
 
     def has(self, path: str) -> bool:
         try:
-            self.request("GET", path)
+            self._send("GET", path)
         except (OSError, Refused):
             return False
         return True
@@ -78,12 +118,16 @@ def control_plane(directory: Path) -> Iterator[Api]:
     directory.mkdir()
     api = Api(directory)
     _write_credentials(directory, api)
+    (directory / "audit.json").write_text(json.dumps(AUDIT_POLICY))
     etcd = ["etcd", f"--data-dir={directory / 'etcd'}"]
     api_server = [
         "kube-apiserver",
         "--etcd-servers=http://127.0.0.1:2379",
-        "--bind-address=127.0.0.1",
-        "--advertise-address=127.0.0.1",
+        f"--bind-address={NODE_ADDRESS}",
+        f"--advertise-address={NODE_ADDRESS}",
+        "--authorization-mode=RBAC",
+        f"--audit-policy-file={directory / 'audit.json'}",
+        f"--audit-log-path={api.audit_log}",
         "--endpoint-reconciler-type=none",
         f"--cert-dir={api.certificate.parent}",
         f"--token-auth-file={directory / 'tokens.csv'}",
@@ -112,6 +156,13 @@ def control_plane(directory: Path) -> Iterator[Api]:
                 servers.append(stack.enter_context(running(command, directory / f"{command[0]}.log")))
             wait_until(lambda: has_started(until), lambda: f"no {until}; see the logs in {directory}")
 
+        def stop_server() -> None:
+            (server,) = (one for one in servers if api_server[0] in one.args)
+            servers.remove(server)
+            server.kill()
+            server.wait()
+
+        api.stop_server, api.start_server = stop_server, lambda: start(api_server, until=PODS)
         start(etcd, api_server, until="/api/v1/namespaces/default")
         start(controllers, until="/api/v1/namespaces/default/serviceaccounts/default")
         yield api
@@ -123,7 +174,7 @@ def _write_credentials(directory: Path, api: Api) -> None:
         key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
     )
     (directory / "tokens.csv").write_text(f"{api.token},admin,1,system:masters\n")
-    server = {"server": f"https://127.0.0.1:{PORT}", "certificate-authority": str(api.certificate)}
+    server = {"server": f"https://{NODE_ADDRESS}:{PORT}", "certificate-authority": str(api.certificate)}
     kubeconfig = {
         "apiVersion": "v1",
         "kind": "Config",

@@ -18,6 +18,7 @@ from rapid.bench.namespaces import Namespace
 from rapid.bench.network import obstacle
 from tests.deploy.processes import wait_until
 
+from .cluster_dns import cluster_dns
 from .control_plane import PODS, Api, Resource, control_plane
 from .node import Node
 from .pod_network import PodNetwork
@@ -25,7 +26,7 @@ from .pod_worker import PodWorker
 from .terms import Term, overlaps, read_terms
 
 MANIFESTS = ROOT / "deploy" / "kubernetes"
-PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "bwrap")
+PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "bwrap", "coredns")
 WORKLOADS = "/apis/apps/v1/namespaces/default"
 SHARDS = 8
 
@@ -34,6 +35,7 @@ class Installation:
     """Applies the manifest as the guide says, and watches its pods."""
 
     manifest = "rapid.yaml"
+    dns_ttl = 30
 
     def __init__(self, api: Api, node: Node, network: PodNetwork, directory: Path) -> None:
         self.api = api
@@ -50,7 +52,11 @@ class Installation:
         )
         restricted = [f"pod-security.kubernetes.io/{mode}=restricted" for mode in ("enforce", "warn")]
         self.kubectl("label", "namespace", "default", *restricted)
-        self.kubectl("apply", "--validate=strict", "-f", str(MANIFESTS / self.manifest))
+        (manifest := self._directory / self.manifest).write_text(self.read_manifest())
+        self.kubectl("apply", "--validate=strict", "-f", str(manifest))
+
+    def read_manifest(self) -> str:
+        return (MANIFESTS / self.manifest).read_text()
 
     def pods(self) -> dict[str, PodWorker]:
         """Return the pods that are not being deleted, by name."""
@@ -92,7 +98,7 @@ class Installation:
 
     def _find_ends(self, worker: PodWorker) -> list[float]:
         """Return the times at which a pod's programs stopped running."""
-        return worker.exits
+        return [*worker.exits, *worker.frozen_at]
 
     def _is_settled(self, members: int) -> bool:
         self.node.raise_errors()
@@ -135,7 +141,11 @@ def install(kind: type[Installed], directory: Path) -> Iterator[Installed]:
     # threads and processes inherit the namespace, so that nothing here can reach the machine's network
     with closing(Namespace()) as namespace, namespace.entered():
         network = PodNetwork()
-        with control_plane(directory / "control-plane") as api, Node(api, network, directory) as node:
+        with (
+            control_plane(directory / "control-plane") as api,
+            cluster_dns(api, directory, kind.dns_ttl),
+            Node(api, network, directory) as node,
+        ):
             installation = kind(api, node, network, directory)
             installation.apply()
             yield installation

@@ -1,19 +1,19 @@
-"""The cluster's only node. Stands in for the scheduler and for the kubelet's loop over all pods."""
+"""Stands in for the scheduler, and for the kubelets of two hosts: their heartbeats and their loops."""
 
 from __future__ import annotations
 
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Self
 
-from .cluster_dns import ClusterDns
 from .control_plane import PODS, Api, Refused, Resource
 from .pod_network import PodNetwork
 from .pod_worker import PodWorker
 
-NAME = "node"
+HOSTS = ("host-a", "host-b")
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
 POLICIES = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies"
 
@@ -27,23 +27,25 @@ class Node:
         self._api = api
         self._network = network
         self._directory = directory
-        self._dns = ClusterDns()
+        self.slices: list[Resource] = []
+        self._hosts = HOSTS
+        """The hosts that are not lost."""
         self._stopping = threading.Event()
         self._threads = ThreadPoolExecutor(max_workers=64)
         self._tasks: list[Future[None]] = []
         (directory / "logs").mkdir()
 
     def __enter__(self) -> Self:
-        self._api.request("POST", "/api/v1/nodes", {"metadata": {"name": NAME}})
-        self._spawn(self._dns.serve_forever)
+        for host in HOSTS:
+            self._api.request("POST", "/api/v1/nodes", {"metadata": {"name": host}})
+        self._report_hosts()
+        self._spawn(self._keep_reporting)
         self._spawn(self._follow)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._stopping.set()
-        self._dns.shutdown()
         self._threads.shutdown()
-        self._dns.server_close()
         self.raise_errors()
 
     def raise_errors(self) -> None:
@@ -51,6 +53,23 @@ class Node:
         for task in self._tasks:
             if task.done():
                 task.result()
+
+    def lose(self, host: str) -> None:
+        """Turn a host off. The real node controller finds that out."""
+        self._hosts = tuple(other for other in self._hosts if other != host)
+        for worker in self.workers:
+            if worker.host == host:
+                worker.lose_host()
+
+    def _keep_reporting(self) -> None:
+        while not self._stopping.wait(5):
+            self._report_hosts()
+
+    def _report_hosts(self) -> None:
+        now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        status = {"conditions": [{"type": "Ready", "status": "True", "lastHeartbeatTime": now}]}
+        for host in self._hosts:
+            self._api.request("PATCH", f"/api/v1/nodes/{host}/status", {"status": status})
 
     def _spawn(self, function: Callable[[], None]) -> None:
         self._tasks.append(self._threads.submit(function))
@@ -81,13 +100,14 @@ class Node:
                 worker.deleted.set()
         present = {worker.address: worker.pod for worker in self.workers if worker.uid in pods}
         self._network.enforce(self._api.items(POLICIES), present)
-        self._dns.publish(self._api.items(SLICES))
+        self.slices = self._api.items(SLICES)
         for worker in new:
             self._spawn(worker.run)
 
     def _bind(self, pod: Resource) -> None:
         name = pod["metadata"]["name"]
-        binding = {"metadata": {"name": name}, "target": {"kind": "Node", "name": NAME}}
+        host = min(self._hosts, key=[one.host for one in self.workers if not one.deleted.is_set()].count)
+        binding = {"metadata": {"name": name}, "target": {"kind": "Node", "name": host}}
         try:
             self._api.request("POST", f"{PODS}/{name}/binding", binding)
         except Refused as refusal:

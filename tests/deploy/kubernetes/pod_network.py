@@ -9,21 +9,20 @@ from pathlib import Path
 
 from rapid.bench.namespaces import Namespace
 
-from .control_plane import Resource
-
-NODE_ADDRESS = "10.244.0.1"
+from .control_plane import NODE_ADDRESS, Resource
 
 
 class PodNetwork:
     """Routes between pods in the namespace of the calling thread, which is the node.
 
-    No address is used twice, and packets to the address of a deleted pod vanish without an error.
+    No address is used twice, and packets to the address of a deleted pod vanish without an error. Each
+    new pod has the lowest address so far, which is the worst case: it may found a cluster.
     """
 
     def __init__(self) -> None:
         self.cut_off: set[str] = set()
         """Addresses of pods that cannot exchange packets with other pods. The node still reaches them."""
-        self._numbers = count(2)
+        self._numbers = count(150 * 150 - 1, -1)
         self._table = ""
         Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         setup = f"link set lo up\naddress add {NODE_ADDRESS}/32 dev lo\nroute add blackhole 10.244.0.0/16\n"
@@ -32,7 +31,7 @@ class PodNetwork:
     def attach(self, namespace: Namespace) -> str:
         """Connect a pod's namespace to the node until the namespace ends, and return its address."""
         number = next(self._numbers)
-        address, link = f"10.244.{number // 250}.{number % 250}", f"pod{number}"
+        address, link = f"10.244.{100 + number // 150}.{100 + number % 150}", f"pod{number}"
         _run(
             ["ip", "-batch", "-"],
             f"link add {link} type veth peer name eth0 netns {namespace.path}\n"
@@ -72,13 +71,16 @@ def port_number(port: int | str, pod: Resource) -> int:
     return numbers[port] if isinstance(port, str) else port
 
 
-def _allowed(policy: Resource, pod: Resource, pods: Mapping[str, Resource]) -> Iterator[tuple[str, int]]:
+def _allowed(policy: Resource, pod: Resource, pods: Mapping[str, Resource]) -> Iterator[tuple[str, str]]:
     assert policy["policyTypes"] == ["Ingress"], "the stand-in knows only ingress rules"
     for rule in policy["ingress"]:
-        assert all(set(peer) == {"podSelector"} for peer in rule["from"]), "it knows only pod selectors"
+        peers = rule.get("from", ())
+        assert all(set(peer) == {"podSelector"} for peer in peers), "it knows only pod selectors"
         for address, source in pods.items():
-            if any(_selects(peer["podSelector"], source) for peer in rule["from"]):
-                yield from ((address, port_number(port["port"], pod)) for port in rule["ports"])
+            if not peers or any(_selects(peer["podSelector"], source) for peer in peers):
+                for port in rule["ports"]:
+                    first = port_number(port["port"], pod)
+                    yield address, f"{first}-{port['endPort']}" if "endPort" in port else str(first)
 
 
 def _selects(selector: Resource, pod: Resource) -> bool:

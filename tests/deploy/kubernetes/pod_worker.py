@@ -7,6 +7,7 @@ import json
 import os
 import re
 import socket
+import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -19,7 +20,7 @@ from rapid.bench.namespaces import Namespace
 
 from .cluster_dns import DOMAIN, RESOLV_CONF
 from .container import ENTRYPOINT, Container, Mount
-from .control_plane import PODS, Api, Refused, Resource
+from .control_plane import NODE_ADDRESS, PODS, PORT, Api, Refused, Resource
 from .pod_network import PodNetwork, port_number
 
 BACKOFF = 10.0
@@ -33,6 +34,9 @@ class PodWorker:
         self.pod = pod
         self.name: str = pod["metadata"]["name"]
         self.uid: str = pod["metadata"]["uid"]
+        self.host: str = pod["spec"]["nodeName"]
+        self.started_at = 0.0
+        self.frozen_at: list[float] = []
         self._namespace = Namespace()
         self.address = network.attach(self._namespace)
         self.log = directory / "logs" / f"{self.name}-{self.address}.log"
@@ -55,25 +59,35 @@ class PodWorker:
         self._api = api
         self._network = network
         self._directory = directory
-        self._ready: bool | None = None
+        self._reported: tuple[bool, str] | None = None
 
     def run(self) -> None:
         with closing(self._namespace):
             mounts = list(self._prepare_mounts())
-            self._report(ready=False)
+            self._report(ready=False, state="waiting")
             while not self.deleted.is_set():
-                container = self._start(mounts)
+                self.started_at = time.time()
+                self._container = container = self._start(mounts)
                 try:
+                    self._report(ready=False)
                     self._supervise(container)
                 finally:
                     container.kill()
                     self.exits.append(time.time())
                 if self.is_lost:
                     return
-                self._report(ready=False)
+                self.health = {}
+                self._report(ready=False, state="terminated")
                 self.deleted.wait(BACKOFF)
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}}
         self._request("DELETE", f"{PODS}/{self.name}", options)
+
+    def execute(self, *command: str) -> int:
+        return self._container.execute(command, 120)
+
+    def freeze(self) -> None:
+        self._container.freeze()
+        self.frozen_at.append(time.time())
 
     def lose_host(self) -> None:
         """Kill the container without a word to the control plane. The address becomes silent."""
@@ -90,6 +104,7 @@ class PodWorker:
         names = ["startupProbe"] if "startupProbe" in self._spec else ["livenessProbe", "readinessProbe"]
         names = [name for name in names if name in self._spec]
         due, failures = dict.fromkeys(names, 0.0), dict.fromkeys(names, 0)
+        grace = self.pod["spec"]["terminationGracePeriodSeconds"]
         while not self.deleted.wait(0.1):
             if container.status is not None:
                 self.problems.append(f"the container exited with status {container.status}")
@@ -108,18 +123,21 @@ class PodWorker:
                     self._report(ready=bool(body))
             elif has_failed:
                 self.problems.append(f"the {name} failed")
+                grace = probe.get("terminationGracePeriodSeconds", grace)
                 break
             elif name == "startupProbe" and body:
                 due = {"livenessProbe": 0.0, "readinessProbe": 0.0}
         if not self.aborted:
-            self._terminate(container)
+            self._terminate(container, grace)
 
-    def _terminate(self, container: Container) -> None:
-        grace = self.pod["spec"]["terminationGracePeriodSeconds"]
+    def _terminate(self, container: Container, grace: float) -> None:
         deadline = time.monotonic() + grace
         hook = self._spec.get("lifecycle", {}).get("preStop")
-        if hook and (status := container.execute(hook["exec"]["command"], grace)) != 0:
-            self.problems.append(f"preStop exited with status {status}")
+        try:
+            if hook and (status := container.execute(hook["exec"]["command"], grace)) != 0:
+                self.problems.append(f"preStop exited with status {status}")
+        except subprocess.TimeoutExpired:
+            self.problems.append("preStop outlasted the grace period")
         self.signalled_at.append(time.time())
         if not container.stop(max(2.0, deadline - time.monotonic())):
             self.problems.append("the container was killed after its grace period")
@@ -145,16 +163,22 @@ class PodWorker:
             self.cluster_ids.add(body["cluster_id"])
         return body if 200 <= response.status < 400 else {}
 
-    def _report(self, *, ready: bool) -> None:
-        if ready == self._ready:
+    def _report(self, *, ready: bool, state: str = "running") -> None:
+        if (ready, state) == self._reported:
             return
-        self._ready = ready
+        self._reported = ready, state
+        container = {"name": self._spec["name"], "image": self._spec["image"], "imageID": "", "ready": ready}
+        details = {"exitCode": 1} if state == "terminated" else {}
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         status = {
             "phase": "Running",
             "podIP": self.address,
             "podIPs": [{"ip": self.address}],
-            "conditions": [{"type": "Ready", "status": str(ready), "lastTransitionTime": now}],
+            "conditions": [
+                {"type": kind, "status": str(ready), "lastTransitionTime": now}
+                for kind in ("Ready", "ContainersReady")
+            ],
+            "containerStatuses": [{**container, "restartCount": len(self.exits), "state": {state: details}}],
         }
         self._request(
             "PATCH", f"{PODS}/{self.name}/status", {"metadata": {"uid": self.uid}, "status": status}
@@ -169,7 +193,7 @@ class PodWorker:
                 raise
 
     def _start(self, mounts: list[Mount]) -> Container:
-        environment: dict[str, str] = {}
+        environment = {"KUBERNETES_SERVICE_HOST": NODE_ADDRESS, "KUBERNETES_SERVICE_PORT": str(PORT)}
         for variable in self._spec["env"]:
             environment[variable["name"]] = self._value(variable, environment)
         command = [*self._spec.get("command", ENTRYPOINT), *self._spec.get("args", ())]
@@ -219,8 +243,22 @@ class PodWorker:
             source = self._prepare_volume(volumes[mount["name"]], own)
             yield Mount(source, mount["mountPath"], mount.get("readOnly", False))
 
+    def _prepare_account(self, path: Path) -> Path:
+        account = f"/api/v1/namespaces/default/serviceaccounts/{self.pod['spec']['serviceAccountName']}"
+        bound = {"boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": self.name, "uid": self.uid}}
+        token = self._api.request("POST", f"{account}/token", {"spec": bound})["status"]["token"]
+        files = {"token": token, "ca.crt": self._api.certificate.read_text(), "namespace": "default"}
+        path.mkdir()
+        path.chmod(0o755)
+        for name, text in files.items():
+            (path / name).write_text(text)
+            (path / name).chmod(0o644)
+        return path
+
     def _prepare_volume(self, volume: Resource, own: Path) -> Path:
         """Return the volume's directory, which belongs to root and to the pod's ``fsGroup``."""
+        if "projected" in volume:
+            return self._prepare_account(own / volume["name"])
         is_secret = "secret" in volume
         claims = self._directory / "claims"
         path = own / volume["name"] if is_secret else claims / volume["persistentVolumeClaim"]["claimName"]

@@ -1,0 +1,184 @@
+"""The web service of deployment.yaml under HTTP load and real controllers; run by `make kubernetes`.
+
+The scenarios share one installation. With ``--capture=no`` they print the figures of docs/containers.md.
+"""
+
+import json
+import re
+import secrets
+import time
+from math import inf
+
+import pytest
+
+from .kubernetes.installation import SHARDS, WORKLOADS, Installation, install, is_rolled_out
+from .kubernetes.load import Load
+from .kubernetes.terms import overlaps
+from .processes import wait_until
+
+pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(600)]
+
+
+class WebService(Installation):
+    manifest = "deployment.yaml"
+
+    def scale(self, replicas, workers=1):
+        """Scale, wait until the replicas share the shards, and return their cluster id."""
+        self.kubectl("scale", "deployment/shop", f"--replicas={replicas}")
+        found = set()
+
+        def is_settled():
+            self.node.raise_errors()
+            answers = [worker.health for worker in self.pods().values()]
+            found.clear()
+            found.update((one.get("cluster_id"), one.get("size"), one.get("work_blocked")) for one in answers)
+            is_agreed = [one[1:] for one in found] == [(replicas * workers, None)]
+            is_current = all(map(is_rolled_out, self.api.items(f"{WORKLOADS}/deployments")))
+            return len(answers) == replicas and is_agreed and is_current and self.count_shards() == SHARDS
+
+        self.wait(is_settled)
+        return found.pop()[0]
+
+    def release(self, **container):
+        patch = {"spec": {"template": {"spec": {"containers": [{"name": "shop", **container}]}}}}
+        self.kubectl("patch", "deployment/shop", f"--patch={json.dumps(patch)}")
+
+    def count_shards(self):
+        return len({term.shard for term in self.terms() if term.end == inf})
+
+    def wait(self, condition):
+        wait_until(condition, self.describe)
+
+    def report_work(self, since, event):
+        print(f"\nall shards ran {max(term.begin for term in self.terms()) - since:.1f} s after {event}")
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory):
+    with install(WebService, tmp_path_factory.mktemp("web")) as installation:
+        yield installation
+
+
+@pytest.fixture
+def shop(installed):
+    """The service under load. Only requests to the addresses in ``faulty`` may fail."""
+    installed.faulty = set()
+    with Load(installed.node).running() as load:
+        yield installed
+        installed.wait(lambda: load.served)
+    print(f"\n{load.served} requests served, {len(load.lost)} lost")
+    assert [one for one in load.lost if one[0] not in installed.faulty] == []
+    assert not overlaps(installed.terms())
+
+
+def test_first_start(shop):
+    shop.scale(1)
+    assert shop.problems() == []
+    shop.report_work(shop.node.workers[0].started_at, "the container's start")
+
+
+def test_1_then_5_then_2_replicas_keep_their_cluster(shop):
+    problems = shop.problems()
+    assert shop.scale(1) == shop.scale(5) == shop.scale(2)
+    assert shop.problems() == problems
+    oldest = min(shop.pods().values(), key=lambda worker: worker.started_at)
+    verbs = shop.api.list_requests_of(oldest.address)
+    rate = len(verbs) / (time.time() - oldest.started_at)
+    print(f"\n{rate:.2f} requests a second from one member")
+    assert set(verbs) == {"list"}
+    assert rate < 1.2
+
+
+def test_a_rollout(shop):
+    before, addresses, problems = shop.scale(2), shop.addresses(), shop.problems()
+    shop.kubectl("rollout", "restart", "deployment/shop")
+    assert shop.scale(2) == before
+    assert not shop.addresses() & addresses
+    assert shop.problems() == problems
+
+
+@pytest.mark.parametrize("variable", ["SELECTOR", "RAPID_SECRET", "CLUSTER_NAME"])
+def test_a_release_that_cannot_join_stalls(shop, variable):
+    before, healthy, terms = shop.scale(2), shop.pods(), shop.terms()
+    shop.release(env=[{"name": variable, "value": secrets.token_hex(24), "valueFrom": None}])
+    shop.wait(lambda: len(shop.pods()) == 3)
+    (broken,) = (worker for name, worker in shop.pods().items() if name not in healthy)
+    assert broken.address == min(shop.addresses()), "as the first seed it could found a cluster"
+    shop.wait(lambda: broken.exits or broken.health)
+    assert "JoinError" in broken.log.read_text()
+    assert not broken.cluster_ids
+    shop.kubectl("rollout", "undo", "deployment/shop")
+    assert shop.scale(2) == before
+    assert shop.pods() == healthy
+    assert {term.pod for term in shop.terms()} == {term.pod for term in terms}
+
+
+def test_two_workers_share_each_pod(shop):
+    before, problems = shop.scale(2), shop.problems()
+    shop.release(
+        env=[{"name": "WEB_CONCURRENCY", "value": "2"}], ports=[{"name": "rapid-2", "containerPort": 7401}]
+    )
+    assert shop.scale(2, workers=2) == before
+    shop.kubectl("rollout", "undo", "deployment/shop")
+    assert shop.scale(2) == before
+    assert shop.problems() == problems
+
+
+def test_rapid_run_uses_the_same_witness(shop):
+    shop.scale(2)
+    _, pod = sorted(shop.pods().values(), key=lambda worker: worker.address)  # the first seed refuses
+    options = "--name=job", "--seed-kubernetes", "app.kubernetes.io/name=shop", "--witness"
+    assert (
+        pod.execute("rapid", "run", f"--listen={pod.address}:7410", *options, "--", "sh", "-c", "exit 7") == 7
+    )
+
+
+def test_a_frozen_pod_is_restarted(shop):
+    shop.scale(2)
+    frozen, _ = shop.pods().values()
+    shop.faulty.add(frozen.address)
+    frozen.freeze()
+    shop.wait(lambda: frozen.exits)
+    assert "the livenessProbe failed" in frozen.problems
+    shop.scale(2)
+    shop.report_work(frozen.frozen_at[0], "the freeze")
+
+
+def test_a_restart_of_the_api_server_pauses_only_exclusive_work(shop):
+    before, problems = shop.scale(2), shop.problems()
+    with shop.api.stopped():
+        shop.wait(lambda: shop.count_shards() == 0)
+    returned_at = time.time()
+    assert shop.scale(2) == before
+    assert shop.problems() == problems
+    shop.report_work(returned_at, "the API server's return")
+
+
+def test_the_printed_role_replaces_a_missing_one(shop, tmp_path):
+    before = shop.scale(2)
+    log = next(iter(shop.pods().values())).log
+    earlier = len(log.read_text())
+
+    def find_role():
+        text = log.read_text()[earlier:].replace("\\n", "\n").replace('\\"', '"')
+        return re.search(r"apiVersion: rbac.*?subjects: .*?\]", text, re.DOTALL)
+
+    shop.kubectl("delete", "role/shop", "rolebinding/shop")
+    shop.wait(lambda: find_role() and shop.count_shards() == 0)
+    (role := tmp_path / "role.yaml").write_text(find_role()[0])
+    shop.kubectl("apply", "-f", str(role))
+    assert shop.scale(2) == before
+
+
+def test_the_loss_of_one_host_of_two(shop):
+    shop.scale(1)  # the next pod goes to the other host
+    before = shop.scale(2)
+    survivor, lost = shop.pods().values()
+    shop.faulty.add(lost.address)
+    lost_at = time.time()
+    shop.node.lose(lost.host)
+    shop.wait(lambda: shop.count_shards() == 0)
+    shop.wait(lambda: shop.count_shards() == SHARDS)
+    shop.report_work(lost_at, "the loss")
+    assert shop.scale(2) != before
+    assert survivor in shop.pods().values()
