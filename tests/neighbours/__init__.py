@@ -1,0 +1,1 @@
+"""Members beside real tracing libraries, profilers and debuggers: `make neighbours`."""

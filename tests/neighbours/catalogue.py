@@ -1,0 +1,97 @@
+"""The neighbours, and the settings that keep each of them on loopback."""
+
+from dataclasses import dataclass, field
+
+from tests.support.processes import ROOT
+
+ENVIRONMENTS = ROOT / "build" / "neighbours"
+
+
+@dataclass(frozen=True)
+class Neighbour:
+    packages: str
+    launcher: str = ""
+    """The command that runs Python under it. Without one, its function in programs/setups.py runs first."""
+    variables: dict[str, str] = field(default_factory=dict)
+    """Names in braces stand for the collector's addresses."""
+    traces: tuple[str, ...] = ()
+    """The methods of the service's own gRPC servers that must have spans."""
+    at_start: str = ""
+    """A line for a .pth file in its environment."""
+    exits_at_sigterm: bool = False
+    """Whether it turns SIGTERM into an ordinary exit."""
+
+
+BOTH = ("Threaded", "Async")
+OPENTELEMETRY = {
+    "OTEL_BSP_SCHEDULE_DELAY": "100",
+    "OTEL_METRICS_EXPORTER": "none",
+    "OTEL_LOGS_EXPORTER": "none",
+}
+DATADOG = {
+    "DD_TRACE_AGENT_URL": "http://{http}",
+    "DD_DOGSTATSD_URL": "udp://{udp}",
+    "DD_TRACE_API_VERSION": "v0.4",
+    "DD_INSTRUMENTATION_TELEMETRY_ENABLED": "false",
+    "DD_REMOTE_CONFIGURATION_ENABLED": "false",
+    "DD_CRASHTRACKING_ENABLED": "false",
+}
+
+NEIGHBOURS = {
+    "opentelemetry": Neighbour(
+        "opentelemetry-distro opentelemetry-exporter-otlp-proto-grpc "
+        + " ".join(
+            f"opentelemetry-instrumentation-{name}"
+            for name in ("asyncio", "fastapi", "grpc", "logging", "sqlite3", "threading", "urllib")
+        ),
+        "opentelemetry-instrument python",
+        OPENTELEMETRY | {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://{grpc}"},
+        BOTH,
+    ),
+    "sentry": Neighbour("sentry-sdk", "", {"SENTRY_DSN": "http://key@{http}/1"}, BOTH),
+    "ddtrace": Neighbour("ddtrace", "ddtrace-run python", DATADOG, BOTH),
+    "newrelic": Neighbour(
+        "newrelic",
+        "newrelic-admin run-program python",
+        {
+            "NEW_RELIC_CONFIG_FILE": str(ROOT / "tests" / "neighbours" / "newrelic.ini"),
+            "NEW_RELIC_PORT": "{https_port}",
+            "NEW_RELIC_OTLP_PORT": "{https_port}",
+            "NEW_RELIC_CA_BUNDLE_PATH": "{certificate}",
+        },
+        ("Threaded",),  # it has no instrumentation for grpc.aio
+        # no setting keeps it from finding its own address by a route to a public one
+        at_start="import newrelic.common.system_info as info; info._nr_cached_ip_address = []",
+    ),
+    "elastic": Neighbour(
+        "elastic-apm",
+        "",
+        {
+            "ELASTIC_APM_SERVER_URL": "http://{http}",
+            "ELASTIC_APM_SERVICE_NAME": "service",
+            "ELASTIC_APM_CLOUD_PROVIDER": "none",
+            "ELASTIC_APM_CENTRAL_CONFIG": "false",
+            "ELASTIC_APM_METRICS_INTERVAL": "0s",
+            "ELASTIC_APM_API_REQUEST_TIME": "1s",
+        },
+        BOTH,
+    ),
+    "logfire": Neighbour(
+        "logfire[fastapi] opentelemetry-instrumentation-grpc",
+        "",
+        OPENTELEMETRY
+        | {
+            "LOGFIRE_SEND_TO_LOGFIRE": "false",
+            "LOGFIRE_BASE_URL": "http://{http}",
+            "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": "http://{http}/v1/traces",
+        },
+        ("Async",),
+    ),
+    "ddtrace_profiler": Neighbour("ddtrace", "", DATADOG),
+    "coverage": Neighbour("coverage"),
+    "debugpy": Neighbour("debugpy", "", {"PYDEVD_DISABLE_FILE_VALIDATION": "1"}),
+    "memray": Neighbour("memray"),
+    "pyinstrument": Neighbour("pyinstrument"),
+    "viztracer": Neighbour("viztracer", exits_at_sigterm=True),
+    "yappi": Neighbour("yappi"),
+}

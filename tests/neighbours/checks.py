@@ -1,0 +1,146 @@
+"""Runs programs under each neighbour. `python -m tests.neighbours` prepares and starts these tests."""
+
+import json
+import os
+import re
+import signal
+import sys
+from collections import Counter
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from rapid import ViewChange, blocking
+from tests.docs.blocks import python
+from tests.support.ports import free_endpoints
+from tests.support.processes import ROOT, Programs
+from tests.support.waiting import WITHIN, wait_until
+
+from .catalogue import ENVIRONMENTS, NEIGHBOURS
+from .collector import collecting
+
+PROGRAMS = Path(__file__).with_name("programs")
+CALLS = 500
+OF_THE_SERVICE = re.compile(
+    r"^GET|fastapi\.|starlette\.|:ShardMiddleware$|:serve$|tenants|own_grpc|growth|objects|planted|shop\.Echo"
+)
+"""Matches the spans of the service's requests and of its own gRPC."""
+OWN_ERRORS = re.compile("planted|_RequestCallError")
+"""The second ends a task on the service's loop when it stops its own gRPC server."""
+
+pytestmark = [
+    pytest.mark.parametrize("when", ["first", "last"]),
+    pytest.mark.parametrize("name", os.environ["NEIGHBOURS"].split()),
+    pytest.mark.timeout(300),
+]
+
+
+@pytest.fixture
+def collector(tmp_path):
+    with collecting(tmp_path) as collector:
+        yield collector
+
+
+@pytest.fixture
+def start(name, when, collector, tmp_path):
+    """Starts a program under the neighbour, and waits for its first line."""
+    neighbour = NEIGHBOURS[name]
+    # nothing is inherited: a developer's variables may name a real collector
+    variables = {"PATH": f"{ENVIRONMENTS / name}/bin:{os.defpath}", "HOME": str(tmp_path), "NEIGHBOUR": name}
+    variables["PYTHONFAULTHANDLER"] = "1"
+    variables |= {key: value.format(**collector.addresses) for key, value in neighbour.variables.items()}
+    launcher = (when == "first" and neighbour.launcher.split()) or ["python", PROGRAMS / "launch.py", when]
+
+    def start(*arguments):
+        program = programs.start(*launcher, *arguments, env=variables)
+        wait_until(
+            lambda: "\n" in program.output or program.poll() is not None, programs.describe, every=0.05
+        )
+        assert program.poll() is None, program.log
+        return program
+
+    with closing(Programs(tmp_path)) as programs:
+        yield start
+        print([program.poll() for program in programs], programs.describe(), file=sys.stderr)
+
+
+@contextmanager
+def cluster_of(start, program):
+    """Yield three processes, and a function that signals one and returns whether its member has left."""
+    seed, own, *others = free_endpoints(4)
+    endpoints = {start(program, seed): seed} | {start(program, other, seed): other for other in others}
+
+    def leaves_at(process, number):
+        process.send_signal(number)
+        (removal,) = next(one.removed for one in changes if isinstance(one, ViewChange) and one.removed)
+        assert str(removal.endpoint) == endpoints[process]
+        process.wait(WITHIN)
+        return removal.left
+
+    with blocking.Cluster(own, seeds=[seed]) as observer:
+        changes = observer.changes(WITHIN)
+        assert observer.view.size == 4
+        yield *endpoints, leaves_at
+
+
+def get(process, path, status=200):
+    with closing(HTTPConnection("127.0.0.1", int(process.output.split()[0]), timeout=120)) as connection:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        assert response.status == status, process.log
+        return json.load(response) if status == 200 else None
+
+
+def reach_owners(entry, *others):
+    """Ask one process for new tenants until it and each of the others has answered."""
+    wanted = {process.pid for process in (entry, *others)}
+    tenants = count()
+    wait_until(lambda: wanted.discard(get(entry, f"/tenants/{next(tenants)}")) or not wanted, every=0.05)
+
+
+def status_at_sigterm(name):
+    return 0 if NEIGHBOURS[name].exits_at_sigterm else -signal.SIGTERM
+
+
+def test_the_program_of_the_readme(name, start, collector, tmp_path):
+    (tmp_path / "watch.py").write_text(python(ROOT / "README.md")[0].code)
+    with cluster_of(start, "watch.py") as (seed, killed, terminated, leaves_at):
+        assert not leaves_at(killed, signal.SIGKILL)
+        assert leaves_at(terminated, signal.SIGTERM)
+        assert terminated.returncode == status_at_sigterm(name)
+        wait_until(lambda: "view 6:" in seed.output, lambda: seed.output)
+        assert leaves_at(seed, signal.SIGINT)  # an ordinary exit, at which exporters send the rest
+    for process in (seed, killed, terminated):
+        assert "Traceback" not in process.log, process.log
+    assert (collector.spans, collector.errors) == ([], [])
+
+
+def test_a_sharded_service(name, start, collector, capsys):
+    with cluster_of(start, PROGRAMS / "service.py") as (seed, killed, terminated, leaves_at):
+        reach_owners(seed, killed, terminated)
+        assert get(seed, "/own_grpc") == "hello"
+        assert not leaves_at(killed, signal.SIGKILL)
+        growth = Counter(get(seed, f"/growth?calls={CALLS}"))
+        reach_owners(seed, terminated)
+        assert leaves_at(terminated, signal.SIGTERM)
+        assert terminated.returncode == status_at_sigterm(name)
+        reach_owners(seed)
+        for process in (seed, killed, terminated):
+            assert "Traceback" not in process.log, process.log
+        get(seed, "/planted", 500)
+        if NEIGHBOURS[name].traces:
+            wait_until(lambda: "planted" in str(collector.errors), "the planted error must arrive")
+        assert leaves_at(seed, signal.SIGINT)
+
+    foreign = Counter(span for span in collector.spans if not OF_THE_SERVICE.search(span))
+    with capsys.disabled():
+        print(f"{len(collector.spans)} spans, {foreign.total()} not of the service ", end="")
+    assert not foreign, foreign
+    # a leak is at least one object of a type for each call; asyncio keeps up to 100 cancelled timers
+    assert max(growth.values(), default=0) < 0.8 * CALLS, growth.most_common(5)
+    assert [error for error in collector.errors if not OWN_ERRORS.search(error)] == []
+    for method in NEIGHBOURS[name].traces:
+        assert any(method in span for span in collector.spans), set(collector.spans)
