@@ -427,13 +427,22 @@ class ShardMiddleware:
         tunnel = self._tunnels.open(environment().random.getrandbits(64), owner)
         events = self._accepts_events(client.scope)
         request = encode_request(client.scope, b"", tunnel=tunnel.id, shard=repr(shard), events=events)
-        calls = self._services.calls
-        opening = asyncio.ensure_future(calls.request(owner.endpoint, self._service, request, seconds))
+
+        async def ask() -> bytes | Exception:
+            try:
+                return await self._services.calls.request(owner.endpoint, self._service, request, seconds)
+            except (NotExecuted, OutcomeUnknown) as error:
+                return error  # these are routine, and Sentry reports every error that ends a task
+
+        opening = asyncio.create_task(ask())
         tunnel.on_end = opening.cancel  # the owner was removed, or has answered through the tunnel
         try:
             await asyncio.wait([opening])
-            if not opening.cancelled() and opening.result() in (FULL, ORDINARY):
-                return opening.result()
+            if not opening.cancelled():
+                if isinstance(answer := opening.result(), Exception):
+                    raise answer
+                if answer in (FULL, ORDINARY):
+                    return answer
             await relay(client, tunnel)
         except OutcomeUnknown:
             await client.finish(MOVED)

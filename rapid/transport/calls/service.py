@@ -102,7 +102,7 @@ class Service:
         self._now = library.loop.time
         self._application = Mailbox(asyncio.get_running_loop(), HANDLERS_PER_TURN)
         self._context = copy_context()
-        self._tasks: dict[asyncio.Task[bool], Reply] = {}
+        self._tasks: dict[asyncio.Task[bool | Exception], Reply] = {}
         self._waiting: deque[_Request] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._expected = 0.0
@@ -184,12 +184,15 @@ class Service:
         self._produced += len(payload)
         reply(kind, payload)
 
-    async def _run(self, request: _Request) -> bool:
-        """Run the handler, and return whether the request was answered."""
+    async def _run(self, request: _Request) -> bool | Exception:
+        """Run the handler, and return whether the request was answered, or the error to answer with."""
         if self._now() >= request.deadline:
             self._refuse_late(request, b"a busy event loop")
             return True
-        response = await self._handler(request.sender, request.payload)
+        try:
+            response = await self._handler(request.sender, request.payload)
+        except (NotExecuted, OutcomeUnknown) as error:
+            return error  # these are routine, and Sentry reports every error that ends a task
         if not isinstance(response, bytes):
             raise TypeError(f"expected bytes as the response, not {type(response).__name__}")
         if len(response) > PAYLOAD_LIMIT:
@@ -203,12 +206,12 @@ class Service:
         request.reply(RESPONSE, response)
         return True
 
-    def _finish(self, task: asyncio.Task[bool]) -> None:
+    def _finish(self, task: asyncio.Task[bool | Exception]) -> None:
         reply = self._tasks.pop(task)
         self._start_waiting()
         if task.cancelled():
             kind, payload = FAILED, encode_reason("the handler was cancelled")
-        elif (error := task.exception()) is None:
+        elif isinstance(error := task.result() if task.exception() is None else task.exception(), bool):
             if task.result():
                 return
             self._library.post(self._dropped)

@@ -8,6 +8,7 @@ import itertools
 
 import pytest
 
+from rapid import RapidError
 from rapid.integrations.asgi import ShardMiddleware
 from rapid.testing import virtual
 
@@ -127,3 +128,22 @@ async def test_silent_clients_are_closed_when_the_owner_has_evicted_their_server
     await network.until(lambda: victim.endpoint not in other.view, 30)
     network.heal()
     await network.until(lambda: all(((victim, room), 1012) in closed for room in "abc"), 15)
+
+
+@virtual(seeds=1)
+async def test_refusals_during_a_failover_end_no_task_with_an_error(network):
+    """Sentry's task factory reports each such error, also if the library handles it afterwards."""
+    world, tasks = World(network), []
+
+    def create(loop, coroutine, **options):
+        tasks.append(asyncio.Task(coroutine, loop=loop, **options))
+        return tasks[-1]
+
+    asyncio.get_running_loop().set_task_factory(create)
+    victim, *_ = await network.start(4, app=world.serve)
+    await network.until(lambda: len(world.echoed) == 12, 30)
+    await network.crash(victim)
+    await asyncio.sleep(20)
+    errors = [task.exception() for task in tasks if task.done() and not task.cancelled()]
+    assert errors
+    assert not any(isinstance(error, RapidError) for error in errors)

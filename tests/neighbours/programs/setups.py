@@ -1,4 +1,4 @@
-"""Sets up each neighbour as an application would. A function may return one that wraps an ASGI application."""
+"""Sets up each neighbour as an application would. A function may return an ASGI middleware."""
 
 import asyncio
 import atexit
