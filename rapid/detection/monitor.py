@@ -282,6 +282,12 @@ class Monitor:
             self._fail(edge, edge.missing, now)
         return self._take_steps()
 
+    def on_starved(self, endpoint: Endpoint, sequence: int, now: float) -> Sequence[Step]:
+        """Count an answered probe as failed, because the subject cannot do the work that it has offered."""
+        if (edge := self._waiting_edge(endpoint, sequence)) is not None:
+            self._fail(edge, AlertReason.STARVED, now)
+        return self._take_steps()
+
     def refused(self, endpoint: Endpoint, now: float) -> Sequence[Step]:
         """Handle a refused or reset connection to this endpoint."""
         self._discard_if_stalled(now)
@@ -419,7 +425,7 @@ class Monitor:
         elif not edge.misses_allowed:
             edge.failed_by, edge.refused_at = reason, inf
             edge.record(False, now, settings.probe_interval)
-            endpoint, unhealthy = edge.subject.endpoint, reason is AlertReason.UNHEALTHY
+            endpoint, unhealthy = edge.subject.endpoint, reason is not AlertReason.SILENT
             self._links.record(endpoint, edge.sent_at, answered=unhealthy, healthy=not unhealthy)
         else:
             edge.misses_allowed -= 1

@@ -75,6 +75,8 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
     if elsewhere is None or not parts.context.lineage.replaced(elsewhere):
         # a process in another cluster is not a member of this one, whatever its node id
         node_id = ack.node_id if elsewhere is None else ANY_NODE
+        if elsewhere is None and ack.sender in parts.monitor.edges and state.leasing.is_starved(ack, now):
+            state.follow(parts.monitor.on_starved(ack.sender, ack.sequence, now), now)
         state.follow(parts.monitor.answered(ack.sender, node_id, ack.sequence, now), now)
     parts.join_handler.answered(ack.sender, ack.node_id, now)
     parts.context.absence.on_ack(ack, state.configuration)
