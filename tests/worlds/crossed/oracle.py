@@ -11,6 +11,7 @@ import rapid
 
 HEALED_WITHIN = 10.0
 """Seconds after the repair of a partition at which one owner must remain."""
+HIDING = ("isolate", "cut", "link", "firewall", "limit_packets", "balance")
 
 
 class Violation(AssertionError):
@@ -46,7 +47,7 @@ class Oracle:
         """The manual's only exception: broken links may hide a second cluster, unless voters are durable."""
         if self.plan.keep_quorum or self.plan.durable:
             return False
-        hiding = (one for one in self.network.faults if one.kind in ("isolate", "cut", "link"))
+        hiding = (one for one in self.network.faults if one.kind in HIDING)
         # the world's own latency never ends, and hides nothing
         return any(0 < one.began <= at <= one.ended + HEALED_WITHIN for one in hiding)
 
@@ -74,6 +75,9 @@ class Oracle:
                     "one owner", f"{turn.worker} and {other.worker} work on {turn.item} in two clusters"
                 )
         turn.last_step, self._last_worked[turn.item] = self.network.now, turn
+
+    def last_step(self, item):
+        return self._last_worked[item].last_step
 
     def restore(self, turn, before, state):
         self.counts["states moved"] += state is not None

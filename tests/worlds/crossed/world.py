@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from random import Random
 
 import rapid
-from rapid.testing.nemesis import KINDS
+from rapid.testing.nemesis import ALL_KINDS
+from tests.worlds.crossed.lasting import LASTING, bound
 from tests.worlds.crossed.oracle import Oracle, Violation
 from tests.worlds.crossed.worker import BLOCKS, SHARDS, Worker
 
@@ -34,6 +35,10 @@ class Plan:
     at_least_once: bool
     eager: bool
     checks: bool
+    balanced: bool
+    """Whether the only seed is one address that is balanced over the voters."""
+    lasting: str | None
+    """The fault that strikes one member at the end, and stays."""
 
 
 def draw_plan(random: Random) -> Plan:
@@ -54,6 +59,8 @@ def draw_plan(random: Random) -> Plan:
         at_least_once=random.random() < 0.3,
         eager=random.random() < 0.5 and sys.version_info >= (3, 12),
         checks=random.random() < 0.5,
+        balanced=random.random() < 0.15,
+        lasting=random.choice(list(LASTING)) if voters >= 3 and random.random() < 0.5 else None,
     )
 
 
@@ -62,6 +69,7 @@ class World:
         self.network, self.plan, self.folder, self.random = network, plan, folder, network.random
         self.oracle = Oracle(network, plan)
         self.addresses = [network.address() for _ in range(plan.members)]
+        self.seeds = [network.address()] if plan.balanced else self.addresses[: plan.seeds]
         self.workers, self.starts = {}, Counter()
         self.broken_until = dict.fromkeys(self.addresses, 0.0)
         """Until when the self-check of each host fails, also in a new process."""
@@ -70,6 +78,8 @@ class World:
     async def run(self):
         network, plan = self.network, self.plan
         network.link(latency=(plan.latency / 5, plan.latency), loss=plan.loss)
+        if plan.balanced:
+            network.balance(self.seeds[0], self.addresses[: plan.voters])
         for address in self.addresses:
             network.launch(self._run_program, address)
         await self._expect(self._is_whole, "the blocks are not entered")
@@ -77,10 +87,16 @@ class World:
         if plan.checks:
             own |= {self.fall_sick: 5, self.all_fall_sick: 1}
         await network.inject_faults(
-            FAULTY, kinds=KINDS | own, intensity=plan.intensity, keep_quorum=plan.keep_quorum, recovery=150
+            FAULTY,
+            kinds=ALL_KINDS | own,
+            intensity=plan.intensity,
+            keep_quorum=plan.keep_quorum,
+            recovery=150,
         )
         self.is_busy, self.has_healed = False, True
         await self._check_progress()
+        if plan.lasting:
+            await self._check_lasting_fault()
         await network.stop(*self.addresses, grace=90 + 6 * plan.lease)
         if killed := [entry.event for entry in network.events if entry.event.startswith("kill ")]:
             raise Violation("programs end", killed[0])
@@ -90,8 +106,7 @@ class World:
         votes = address in self.addresses[: self.plan.voters]
         state = self.folder / self.network.name(address) if votes and self.plan.durable else None
         self.workers[address] = worker = Worker(self, address)
-        seeds = self.addresses[: self.plan.seeds]
-        await worker.run(seeds=seeds, settings=self.network.settings, votes=votes, state=state)
+        await worker.run(seeds=self.seeds, settings=self.network.settings, votes=votes, state=state)
 
     # planned changes, which the kit draws among its faults
 
@@ -147,6 +162,20 @@ class World:
             return one.heard.get(prober.name) == prober.sent - 1 or prober.name in one.told
 
         await self._expect(lambda: all(map(has_heard, self.workers.values())), "a message does not arrive")
+
+    async def _check_lasting_fault(self):
+        """Each item runs somewhere beside a quorum, whatever one member suffers for good."""
+        network, victim = self.network, self.random.choice(self.addresses)
+        other = self.workers[self.random.choice([one for one in self.addresses if one != victim])]
+        with await LASTING[self.plan.lasting](network, victim, other):
+            await asyncio.sleep(bound(network.settings) + self.plan.drain)
+            since = network.now
+            await asyncio.sleep(3)
+            for item in ("singleton", *(f"shard {shard}" for shard in range(SHARDS))):
+                if self.oracle.last_step(item) < since:
+                    raise Violation("work goes on", f"{item} runs nowhere after {self.plan.lasting}")
+            if not await network.spawn(other.address, other.lock("inner", patience=10)):
+                raise Violation("work goes on", f"{other} gets no lock after {self.plan.lasting}")
 
     async def _probe(self, worker):
         for shard in range(SHARDS):
