@@ -50,6 +50,10 @@ class Watch:
     """Whether it ends with the work, even if no cancellation reaches it then."""
     created_at: str = "unknown"
     group: asyncio.TaskGroup | None = None
+    function: Watch | None = None
+    """The function that has created it directly."""
+    requests: int = 0
+    """The ``cancelling()`` of a function, as far as the guard has seen the requests."""
     is_clean_up: bool = False
     """Whether a clean-up has created it, as for ``asyncio.shield()``."""
     handled_before: BaseException | None = None
@@ -213,6 +217,8 @@ class Guard:
             watch.created_at, watch.group = steps.find_creator()
         if parent is not None:
             self._tap(parent.task)
+            if parent.is_function:
+                watch.function, parent.requests = parent, parent.task.cancelling()
         if self._is_stopped or self._is_ending:
             by_clean_up = parent is not None and (parent.is_clean_up or parent.steps_in_clean_up)
             watch.is_clean_up = by_clean_up or self.is_cancelling
@@ -243,6 +249,8 @@ class Guard:
         if (watch := self._work.get(task) or self._others.get(task)) is None:
             return
         was_told, watch.has_heard = watch.has_heard, watch.is_cancelled
+        if watch.requests:
+            watch.requests = task.cancelling()
         if task.done():
             del (self._work if task in self._work else self._others)[task]
             steps.untap(task, self)
@@ -274,9 +282,12 @@ class Guard:
         if is_by_work and watch.is_ahead and watch.is_cleaning_up:
             watch.is_ahead = False
             return True
-        if task in self._others and (is_by_work or self._is_in_cancelled_group(watch)):
+        if task in self._others and (
+            is_by_work or self._is_in_cancelled_group(watch) or self._is_bypassed(watch)
+        ):
             watch.must_end |= self.is_cancelling  # the work was awaiting it
             self._adopt(watch)
+        watch.requests = task.cancelling() + 1
         return self.run_cancelling(cancel) if task in self._work else cancel()
 
     def run_cancelling(self, function: Callable[..., Result], *args: Any) -> Result:
@@ -312,6 +323,12 @@ class Guard:
     def _is_in_cancelled_group(self, watch: Watch) -> bool:
         hosts = steps.find_cancelling_hosts(watch.task, watch.group)
         return not watch.is_clean_up and any(host in self._work for host in hosts)
+
+    def _is_bypassed(self, watch: Watch) -> bool:
+        """Return whether its function was cancelled past the tap, as by a signal's ``task.cancel``."""
+        if (function := watch.function) is None or self._is_stopped or not self._lease.valid:
+            return False
+        return function.task in self._work and function.task.cancelling() > function.requests
 
     # without the lease
 

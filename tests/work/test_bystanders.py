@@ -110,6 +110,17 @@ async def test_a_release_after_a_timeout_waits_for_the_whole_work(
 
 
 @virtual
+async def test_a_release_waits_after_a_cancel_that_was_bound_early_as_for_a_signal(network):
+    closed = []
+    asyncio.get_running_loop().call_later(10, asyncio.current_task().cancel)
+    async with rapid.locks(await network.add()) as locks:
+        with pytest.raises(asyncio.CancelledError):
+            async with locks.hold("x"):
+                await gathered_twice(lambda: in_finally(closed))
+        assert closed == [True]
+
+
+@virtual
 async def test_a_second_cancellation_does_not_free_a_lock_before_its_tasks_have_ended(network):
     closed = []
 
