@@ -3,6 +3,7 @@
 import asyncio
 import atexit
 import os
+import sys
 from functools import partial
 from importlib import import_module
 
@@ -88,6 +89,7 @@ def memray():
 
 def pyinstrument():
     import_module("pyinstrument").Profiler().start()
+    atexit.register(sys.setprofile, None)  # it cannot sample the end of the interpreter
 
 
 def viztracer():
