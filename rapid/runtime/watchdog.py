@@ -94,6 +94,7 @@ class Watchdog:
         self._renewed_at = -inf
         self._lag = 0
         self._logged_obstacle: str | None = None
+        self._logged_mismatches: set[Endpoint] = set()
         self._was_cleared = False
         self._has_resumed = False
         """Whether the member is still the one of its state file."""
@@ -237,9 +238,10 @@ class Watchdog:
     def _check_tls(self) -> None:
         transport = self.driver.transport
         found = {peer: one.reason for peer, one in sorted(transport.outages.mismatches().items())[:NAMED]}
-        for peer in found:
-            if peer not in self.mismatches:
+        if self.feed.view is not None:  # a joiner names the cause in its own warning, and in its JoinError
+            for peer in sorted(found.keys() - self._logged_mismatches):
                 self._lifecycle.tls_differs(peer, found[peer])
+            self._logged_mismatches = set(found)
         self.mismatches, warnings = found, [f"{peer}: {reason}" for peer, reason in found.items()]
         if (credentials := transport.credentials) is not None:
             warnings += filter(None, [credentials.rejection, *credentials.doubts])
