@@ -233,6 +233,7 @@ class MemberRun:
 
     def depart(self) -> Future[None]:
         """As :meth:`retire`, for a program that is halted: the request waits until its lease has ended."""
+        self.lease.runs_out = True
         self._driver.stop(self.departure_timeout)  # the first limit counts
         return self.retire()
 

@@ -192,7 +192,7 @@ class Term(Generic[Key]):
 
     def lapse(self) -> None:
         """Interrupt the work because its lease is ending. The next renewal resumes the term."""
-        if self.started and self.loss is None:
+        if self.started and self.loss is None and not self.block.client.runs_out:
             self.reporter.lapsed()
         self.interrupt()
 

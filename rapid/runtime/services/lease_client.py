@@ -69,6 +69,8 @@ class LeaseClient:
         """When the lease ends that every holder may rely on."""
         self.hurried = False
         """Whether a hand-off was cancelled, so that nobody wants to wait for this member to leave."""
+        self.runs_out = False
+        """Whether the lease is meant to end, because the process does so without a hand-off."""
         self.inherited: Version = ("", 0)
         """The last version in which an ended block, or an earlier process with this state file, had items."""
         self.share_deadline: Callable[[], None] = lambda: None
