@@ -1,11 +1,15 @@
 """Clusters in which only some members have a ``health_check``."""
 
 import asyncio
+from random import Random
 
 import pytest
 
-from rapid import MemberState
-from rapid.protocol.join.rejoin_check import RejoinCheck
+from rapid import ClusterId, Endpoint, Member, MemberState, NodeId
+from rapid.overlay.configuration import Configuration
+from rapid.protocol.context import Context
+from rapid.protocol.join.rejoin_check import FIRST_SEQUENCE, ROUNDS, RejoinCheck
+from rapid.protocol.options import NodeOptions
 from rapid.testing import VirtualNetwork, virtual
 
 
@@ -55,3 +59,20 @@ async def test_members_say_whether_they_differ(network, ours, theirs):
     await client.leave()
     await asyncio.sleep(2)
     assert not backend.status.health_check_differs
+
+
+@pytest.mark.parametrize(("objectors", "returns"), [(1, True), (2, False)])
+def test_one_faulty_observer_keeps_nobody_out(objectors, returns):
+    me, *others = (Endpoint("10.0.0.1", port) for port in (1, 2, 3))
+    context = Context(me, rng := Random(0), NodeOptions())
+    members = [Member(other, NodeId.draw(rng)) for other in others]
+    context.install(Configuration.of(ClusterId(bytes(16)), 2, members, context.settings.k))
+    context.observer_checks.probed(others[0], context.configuration, checks=True)
+    check = RejoinCheck(context, (), 0.0, 0.0)
+    for _ in range(ROUNDS):
+        check.wake(check.due)
+    for number in range(2 * ROUNDS):
+        check.answered(FIRST_SEQUENCE + 1 + number)
+    for at, other in enumerate(others):
+        check.examined(other, at >= objectors)
+    assert check.wake(check.due) is returns
