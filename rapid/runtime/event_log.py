@@ -121,8 +121,7 @@ class Lifecycle:
 
     def health_checks_differ(self, observers: Iterable[Endpoint], *, has_one: bool) -> None:
         """Log that these observers lack the health check that this member has, or the reverse."""
-        log.report(
-            logging.WARNING,
+        log.warning(
             "only some members have a health check",
             local=self._local,
             differing=_named(observers),
