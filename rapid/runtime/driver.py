@@ -282,6 +282,7 @@ class Driver:
         self._transport = transport
         failures = getattr(options.failure_detector, "failures", options.settings.detector_failures)
         transport.spares.tolerates_a_miss = failures != 1
+        transport.is_joiner = self._is_joiner
         try:
             me = await transport.bind(listen)
             if advertise == AUTO:
@@ -430,9 +431,6 @@ class Driver:
     def _do(self, output: Output) -> None:
         assert self._transport is not None, "the transport is created before the node"
         match output:
-            case Send(to, Probe(sequence=0) as probe) if self._is_joiner(to, probe.target):
-                # one that is admitted and cannot receive its view would count as a failed voter
-                self._transport.send(to, probe, tests_path=True)
             case Send(to, message):
                 self._transport.send(to, message)
             case Reply(token, message):
@@ -463,9 +461,9 @@ class Driver:
         if self._checks is not None:
             self._checks.forget_removed(event.configuration)
 
-    def _is_joiner(self, endpoint: Endpoint, node_id: NodeId) -> bool:
+    def _is_joiner(self, endpoint: Endpoint, probe: Probe) -> bool:
         member = None if self._installed is None else self._installed.member(endpoint)
-        return node_id != ANY_NODE and (member is None or member.node_id != node_id)
+        return probe.target != ANY_NODE and (member is None or member.node_id != probe.target)
 
     def _arm(self, deadline: float | None) -> None:
         """Make the timer fire at the deadline or earlier; when it fires early, it is set again."""

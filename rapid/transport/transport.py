@@ -138,6 +138,8 @@ class Transport:
         self.outages: Outages = Outages(self.loop.time)
         self.refusals: Refusals = Refusals(self.loop.time)
         self.status: StatusService = StatusService(stats)
+        self.is_joiner: Callable[[Endpoint, Probe], bool] = lambda to, probe: False
+        """Returns whether a probe is for a process outside the view. The driver sets it."""
         self.spares: Spares = Spares(self, self.loop.time)
         self._aliases = Aliases(2 * settings.seed_probe_interval, stats)
         self._refusal = refusal
@@ -235,11 +237,8 @@ class Transport:
         await self._server.start()
         self._sweep_idle()
 
-    def send(self, to: Endpoint, message: Message, *, tests_path: bool = False) -> None:
-        """Queue a message for a peer, and open a stream to it when there is none.
-
-        A probe that ``tests_path`` arrives only if packets of full size do.
-        """
+    def send(self, to: Endpoint, message: Message) -> None:
+        """Queue a message for a peer, and open a stream to it when there is none."""
         if self.closed:
             self.stats["dropped:closed"] += 1
             return
@@ -260,7 +259,8 @@ class Transport:
         self.refusals.note(message, to, None)
         encoded = self._encode(message, to)
         if type(message) is Probe and type(encoded) is bytes:
-            if tests_path and stream.padded_for != message.target:
+            if not message.sequence and stream.padded_for != message.target and self.is_joiner(to, message):
+                # a joiner that cannot receive large packets would never get its view, yet count as a voter
                 stream.padded_for, encoded = message.target, pad(encoded)
             self.spares.on_probe(stream, encoded)
         if len(encoded) > stream.largest_message:
