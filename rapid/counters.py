@@ -148,6 +148,7 @@ COUNTERS: Final[dict[str, str]] = {
     "calls_outcome_unknown": "Requests of this member that got no response and may have been executed.",
     "dropped:call": "Requests of other members beyond the limits on calls in flight.",
     "malformed:call": "A stream of calls did not name its sender, or broke the rules of its format.",
+    "rejected:call_for_other_member": "A balancer or NAT has passed on a call for another member.",
     "rejected:call_of_non_member": "A process that is not a member sent a call.",
     # what this member did not send, or did not keep
     "dropped": "Items that were discarded at a limit or with their stream, by reason.",

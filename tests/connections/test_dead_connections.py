@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import AsyncExitStack
+from functools import partial
 
 import pytest
 
@@ -76,3 +78,19 @@ async def test_a_process_behind_a_proxy_is_removed_like_a_silent_one(network) ->
     await asyncio.sleep(2)
     assert a.view.size == 3
     await network.until(lambda: a.view.size == 2, 4)
+
+
+@virtual(strict=True)
+async def test_a_call_never_runs_on_another_member_that_its_address_leads_to(network) -> None:
+    async def name(member, sender, payload):
+        return network.name(member).encode()
+
+    a, b, c = members = await network.start(3)
+    await asyncio.sleep(8)
+    async with AsyncExitStack() as stack:
+        with network.balance(b, [c]):
+            blocks = [rapid.messages(one, "names", partial(name, one)) for one in members]
+            peers, *_ = [await stack.enter_async_context(block) for block in blocks]
+            with pytest.raises(rapid.NotExecuted):
+                await peers.call(a.view.member(b.endpoint), b"", timeout=2)
+        assert await peers.call(a.view.member(b.endpoint), b"") == network.name(b).encode()

@@ -15,6 +15,7 @@ from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
 from rapid.transport.calls.frames import (
     ABSENT,
+    ADDRESSEE,
     CLOSE,
     EXTENDED,
     FAILED,
@@ -251,7 +252,8 @@ class RemoteLink(Link):
         addresses = await resolve(transport.resolver, self._peer.host, timeout)
         self._channel = transport.dial(self._peer, addresses, call_channel_options(timeout))
         metadata = ((SENDER, str(transport.me).encode()), (NODE_ID, bytes(self.node_id)), EXTENDED)
-        stream = self._channel.stream_stream(CALLS_METHOD)(metadata=metadata)
+        addressee = ADDRESSEE, str(self._peer).encode()
+        stream = self._channel.stream_stream(CALLS_METHOD)(metadata=(*metadata, addressee))
         if greeting := await await_greeting(stream, timeout):
             transport.outages.reached(self._peer)
             self._is_extended = EXTENDED in greeting

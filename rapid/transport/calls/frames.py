@@ -31,6 +31,8 @@ from rapid.transport.streams import WRITE_TIMEOUT
 SENDER = "rapid-sender-bin"
 NODE_ID = "rapid-node-bin"
 """The keys of the request metadata with the caller's endpoint and node id."""
+ADDRESSEE = "rapid-addressee-bin"
+"""The key of the endpoint that the caller has dialled. Releases before 0.5 neither send nor read it."""
 EXTENDED = ("rapid-calls", "2")
 
 PAYLOAD_LIMIT = 64 * 1024 * 1024 + 64 * 1024

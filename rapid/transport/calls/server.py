@@ -15,6 +15,7 @@ from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
 from rapid.transport.calls.frames import (
     ABSENT,
+    ADDRESSEE,
     CLOSE,
     EXTENDED,
     FAILED,
@@ -85,6 +86,11 @@ class CallServer:
         if not self.is_member(sender, node_id):
             stats["rejected:call_of_non_member"] += 1
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, f"{sender} is not in its view")
+        me = str(self.transport.me)
+        if any(key == ADDRESSEE and value != me.encode() for key, value in context.invocation_metadata()):
+            # the stream would carry another member's calls for as long as it is used
+            stats["rejected:call_for_other_member"] += 1
+            await context.abort(grpc.StatusCode.UNAVAILABLE, f"its address leads to another member, {me}")
         if not self._make_room():
             stats["rejected:stream"] += 1
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many members call it at once")
