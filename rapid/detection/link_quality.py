@@ -5,8 +5,8 @@ The paper has no such rule. Without it, a network that loses packets everywhere 
 A subject's *trouble* counts its late answers and missed probes. The *noise* is the mean trouble of the other
 subjects. There is one test, :meth:`LinkQuality.excuses`: the network excuses a subject whose trouble is less
 than ``WORSE`` times the noise. An observer does not report such a subject, and objects when others do. The
-excuse ends when the subject has been silent for ``WINDOW`` intervals, or has missed every probe for twice as
-long.
+excuse ends when the subject has been silent for ``PATIENCE`` intervals, or has missed every probe for twice
+as long.
 
 An *outage* leaves nothing to compare, because too many subjects are silent at once. TCP doubles its pause
 after each retransmission, so a connection can stay silent after the outage for as long as the outage lasted.
@@ -28,6 +28,8 @@ WORSE = 4
 """How many times as much trouble as the others a subject, or a group of them, must have to be at fault."""
 MISSES = 4
 """How many missed probes it usually takes to report a subject."""
+PATIENCE = 14
+"""The most intervals of silence that noise excuses. TCP sends its sixth retransmission after 12.6 s."""
 PROOF = 10
 """The timely answers, of all ordinary subjects together, that it takes to show that a noise has ended."""
 LEAST_NOISE = 3
@@ -96,6 +98,7 @@ class LinkQuality:
     def __init__(self, probe_interval: float) -> None:
         self._interval = probe_interval
         self._window = WINDOW * probe_interval
+        self._patience = PATIENCE * probe_interval
         self._memory = MEMORY * probe_interval
         self._histories: dict[Endpoint, _History] = {}
         self._timely = 0
@@ -189,7 +192,7 @@ class LinkQuality:
         if self.may_be_stalled(subject, now):
             return True
         history = self._histories.get(subject) or _History()
-        limit = min(history.silent_since + self._window, history.failing_since + 2 * self._window)
+        limit = min(history.silent_since + self._patience, history.failing_since + 2 * self._patience)
         if history.is_at_fault or now >= limit:
             return False
         is_punctual = history.streak >= RECOVERED_AFTER and not history.late & 1
@@ -245,14 +248,14 @@ class LinkQuality:
         """Return the other subjects, without a faulty group such as a slow zone.
 
         That group has ``WORSE`` times the trouble of the rest. Packet loss often spares a few subjects by
-        chance, so the group must also be slow, or else have missed ``MISSES`` probes beside a rest of two.
+        chance, so the smaller the rest is, the more trouble the group needs, unless it is steadily slow.
         """
         others = [history for subject, history in self._histories.items() if subject != besides]
         others.sort(key=lambda other: other.trouble)
         for rest in range(1, len(others)):
             least = others[rest].trouble
             if least >= WORSE * max(1, others[rest - 1].trouble) and (
-                (rest > 1 and least >= 2 * MISSES) or all(other.is_slow for other in others[rest:])
+                rest * least >= WINDOW or all(other.is_slow for other in others[rest:])
             ):
                 return others[:rest]
         return others

@@ -5,6 +5,7 @@ import pytest
 from rapid.detection.link_quality import (
     MEMORY,
     MISSES,
+    PATIENCE,
     PROOF,
     RECOVERED_AFTER,
     REFUSALS,
@@ -127,14 +128,14 @@ def test_a_long_silence_a_failed_health_check_and_refusals_count_in_any_noise(fa
     miss(links, [ONE], 1)
     for _ in range(REFUSALS - 1):
         links.refused(ONE)
-    now = WINDOW - 0.1
+    now = PATIENCE - 0.1
     assert (is_worse(links, ONE, now), links.excuses(ONE, now, 5.0)) == (False, True)
     if fault == "unhealthy":
         links.record(ONE, 2.0, answered=True, healthy=False)
     elif fault == "refusing":
         links.refused(ONE)
     else:
-        now = WINDOW
+        now = PATIENCE
     assert (is_worse(links, ONE, now), links.excuses(ONE, now, 5.0)) == (True, False)
 
 
@@ -312,6 +313,14 @@ def test_only_the_last_answer_of_a_recovered_subject_must_be_in_time(lates):
     assert links.excuses(ONE, 2.0, 2.0) is not lates[-1]
 
 
+@pytest.mark.parametrize(("rest", "misses"), [(1, 8), (2, 4), (3, 3), (4, 2), (6, 2)])
+@pytest.mark.parametrize("fewer", [0, 1])
+def test_the_fewer_subjects_are_spared_the_more_trouble_sets_a_group_apart(rest, misses, fewer):
+    links = watched()
+    miss(links, OTHERS[rest:], misses - fewer, answer_at=1.0)
+    assert is_noisy(links, 2.0, ONE) is bool(fewer)
+
+
 @pytest.mark.parametrize(("steady", "is_apart"), [(2, False), (3, True)])
 @pytest.mark.parametrize("interruption", ["stall", "timely answer"])
 def test_one_good_subject_sets_apart_those_that_answer_steadily_but_late(interruption, steady, is_apart):
@@ -323,8 +332,8 @@ def test_one_good_subject_sets_apart_those_that_answer_steadily_but_late(interru
 
 
 @pytest.mark.parametrize("succeeds_once", [False, True])
-def test_late_answers_excuse_missed_probes_for_two_windows_at_most(succeeds_once):
-    links, end = watched(1), 2.0 * WINDOW
+def test_late_answers_excuse_missed_probes_for_twice_as_long_as_silence(succeeds_once):
+    links, end = watched(1, interval=2.0), 4.0 * PATIENCE
     miss(links, [ONE], 1)
     answer(links, [ONE], succeeds_once)
     miss(links, [ONE, OTHERS[0]], 4, at=end - 1, answer_at=end - 0.5)
@@ -338,3 +347,65 @@ def test_trouble_that_rises_by_degrees_sets_no_group_apart():
     miss(links, OTHERS[2:], 2, answer_at=1.0)
     miss(links, [ONE], 4)
     assert not is_worse(links, ONE, 2.0)
+
+
+def after_outage(seconds, interval=1.0):
+    links = watched(1, interval)
+    miss(links, [ONE, OTHERS[0]], 1, at=100.0 - seconds)
+    links.heard(OTHERS[0], 100.0, resent=False)
+    return links
+
+
+@pytest.mark.parametrize(("seconds", "recovery"), [(0.6, 2.6), (3.0, 5.0), (60.0, WINDOW / 2)])
+@pytest.mark.parametrize("member", [ONE, OTHERS[-1]], ids=["subject", "other member"])
+def test_an_outage_excuses_everybody_for_as_long_again_and_four_intervals(seconds, recovery, member):
+    links = after_outage(seconds, interval=0.5)
+    assert links.excuses(member, 99.9 + recovery)
+    assert not links.may_be_stalled(member, 100.0 + recovery)
+
+
+def test_a_silence_of_one_interval_is_no_outage():
+    assert not after_outage(1.0).may_be_stalled(ONE, 100.0)
+
+
+@pytest.mark.parametrize(
+    ("others", "silent", "sender", "was_missing", "ends"),
+    [
+        (3, 3, ONE, False, True),
+        (3, 2, ONE, False, False),
+        (3, 3, OTHERS[2], True, False),
+        (3, 3, OTHERS[-1], False, False),
+        (3, 3, OTHERS[-1], True, True),
+        (0, 1, ONE, True, False),
+    ],
+)
+def test_an_outage_takes_a_majority_and_ends_when_one_of_it_is_heard(
+    others, silent, sender, was_missing, ends
+):
+    links = watched(others)
+    links.minority = 2
+    miss(links, [ONE, *OTHERS][:silent], 1)
+    links.on_message(sender, 5.0, was_missing=was_missing)
+    assert links.may_be_stalled(ONE, 5.0) is ends
+
+
+def test_a_member_that_hears_others_but_gets_no_answers_excuses_them_only_once():
+    links = watched(1)
+    miss(links, [ONE, OTHERS[0]], 1)
+    for now in (2.0, 7.0):
+        links.on_message(ONE, now, was_missing=False)
+    assert [links.may_be_stalled(ONE, now) for now in (7.9, 8.0)] == [True, False]
+
+
+@pytest.mark.parametrize(("failed_at", "excused"), [(7.9, False), (8.0, True)])
+def test_an_outage_does_not_excuse_a_subject_that_failed_before_it(failed_at, excused):
+    links = watched(1, interval=0.5)
+    miss(links, [ONE], 1, at=failed_at)
+    miss(links, OTHERS[:1], 1, at=10.0, answer_at=20.0)
+    assert links.excuses(ONE, 20.0) is excused
+
+
+def test_an_outage_does_not_excuse_a_process_that_has_ended():
+    links = after_outage(5.0)
+    links.on_ended(ONE)
+    assert not links.excuses(ONE, 100.0)

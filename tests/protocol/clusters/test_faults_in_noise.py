@@ -64,7 +64,7 @@ def seconds_to_remove_a_killed_process(voters, seed):
 
 @pytest.mark.parametrize("voters", [10, 3])
 def test_a_killed_process_goes_within_seconds_in_heavy_loss(voters):
-    assert median(seconds_to_remove_a_killed_process(voters, seed) for seed in range(3)) < 3
+    assert median(seconds_to_remove_a_killed_process(voters, seed) for seed in range(7)) < 3
 
 
 def test_objections_lapse_with_the_noise():
