@@ -22,7 +22,7 @@ from rapid.overlay.member import (
 
 REVISIONS_LIMIT = 1024
 """The bound on UNREACHABLE revisions: how often a voter may lose and regain a member in one view."""
-WITNESSES = 32
+MAX_SWEEPERS = 32
 """The maximum number of voters that probe reported members; an alert's bitmap has this many bits."""
 
 
@@ -59,7 +59,9 @@ def find_problem(
     if adds and reports is None and memory_size.of_joiner(subject) > room:
         return "too_many_joiners"
     if alert.observer is None:
-        places = min(configuration.voter_count, WITNESSES) if alert.status is UNREACHABLE else configuration.k
+        places = (
+            min(configuration.voter_count, MAX_SWEEPERS) if alert.status is UNREACHABLE else configuration.k
+        )
         allowed = (1 << places) - 1
     else:
         ring_observers = (
@@ -105,7 +107,7 @@ def allowed_rings(
     """
     if alert.status is UNREACHABLE:
         index = configuration.voter_index(observer)
-        return 0 if index is None or index >= WITNESSES else 1 << index
+        return 0 if index is None or index >= MAX_SWEEPERS else 1 << index
     returns = alert.status is UP and configuration.has_seat(alert.subject)
     self_requested = returns or alert.status is LEAVING or alert.status is UPDATED
     if self_requested and configuration.asks_voters and configuration.votes(observer):

@@ -1,11 +1,29 @@
-"""The multi-node cut detector (paper section 4.2): from alerts about edges to one proposed cut."""
+"""The multi-node cut detector: from alerts about edges to one proposed cut.
+
+The paper's rule (section 4.2): count the rings on which each subject is reported. A subject with H or more is
+*stable*, one with at least L is *unstable*, and the rest are ignored (``classify``). Propose all stable
+subjects together, as soon as none is unstable (``CutDetector.propose_step``). Because of that wait, members
+that receive the alerts in different orders still propose the same cut, nearly always.
+
+The paper has two ways to end the wait. An observer that is itself reported counts as reporting its unstable
+subjects (``CutDetector._infer``), and after a timeout the other observers echo a report (``Reinforcement``).
+
+Our additions, most of which are in ``CutDetector._amend``:
+
+- A failure needs two reporting observers, because in a small cluster one observer can hold H rings.
+- An observer can withdraw its report, so that past faults do not add up.
+- A subject that stays unstable gets a verdict: it *expires*, is *dismissed*, or its reports are *suppressed*.
+  ``SubjectReports`` explains these three.
+- A majority of the voters can stand in for observers that have failed with their subject (``Sweep``).
+- A change that a member has requested itself need not wait for unstable subjects (``CutDetector.hurry``).
+"""
 
 from __future__ import annotations
 
 from math import inf
 
 from rapid.detection.alert import Alert
-from rapid.detection.alert_rules import WITNESSES, allowed_rings, find_problem, observers_by_ring
+from rapid.detection.alert_rules import MAX_SWEEPERS, allowed_rings, find_problem, observers_by_ring
 from rapid.detection.proposal import build_cut
 from rapid.detection.subject_reports import (
     LEAVING,
@@ -18,6 +36,7 @@ from rapid.detection.subject_reports import (
     rings_by_observer,
     update_of,
 )
+from rapid.detection.watermarks import IGNORED, STABLE, UNSTABLE, Stability, classify
 from rapid.overlay import memory_size
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
@@ -37,13 +56,10 @@ FEW_MEMBERS = 7
 class CutDetector:
     """Counts the alerts of one configuration, and proposes a cut once no subject is unstable.
 
-    A subject is *stable* when it is reported on at least ``h`` rings, and by more than one observer if it has
-    more than one. Otherwise it is *unstable* when it is reported on at least ``l`` rings, and blocks every
-    proposal. Reports on fewer rings are noise, and so are those of a single observer that is itself about to
-    be removed. Each configuration has a detector of its own.
+    Each configuration has a detector of its own.
 
     An inferred report counts as a ring, but never as a reporter. So a single faulty observer removes no
-    member, whatever it reports.
+    member, unless it is the only observer or the only voter.
 
     Args:
         max_failures: The most voters that one cut removes as failed; None for any number. When more seem to
@@ -231,7 +247,7 @@ class CutDetector:
         for observer, held in reports.observers.items():
             if self._reported.get(observer, 0) >= self._l:
                 withdrawn &= ~held
-        return withdrawn.bit_count() >= self._l and not self._has_witnesses(reports)
+        return withdrawn.bit_count() >= self._l and not self._is_unreachable(reports)
 
     def hurry(self) -> None:
         """Let updates and writes pass the unstable subjects, and take each update on a single report.
@@ -268,7 +284,7 @@ class CutDetector:
         only one observer in a cluster of two, or with one ring. A joiner needs only one, and so does an
         update.
         """
-        if not reports.removes or self._has_witnesses(reports):
+        if not reports.removes or self._is_unreachable(reports):
             return True
         rings, reporters = reports.down | reports.leaving, 0
         for held in reports.observers.values():
@@ -288,7 +304,7 @@ class CutDetector:
         More than one observer must report the member, and ``l`` rings must belong to observers that are
         themselves reported on fewer rings.
         """
-        return self._has_witnesses(reports) or (
+        return self._is_unreachable(reports) or (
             self.has_multiple_reporters(reports) and self._has_trusted_quota(reports)
         )
 
@@ -313,7 +329,7 @@ class CutDetector:
     @property
     def _unreachable(self) -> list[Endpoint]:
         """The members that some voter currently cannot reach."""
-        return [process[0] for process in self._unreached if self._subjects[process].witnesses]
+        return [process[0] for process in self._unreached if self._subjects[process].unreached_by]
 
     @property
     def removals_wait(self) -> bool:
@@ -387,7 +403,7 @@ class CutDetector:
             single |= reports.reporters
         return bool(single) and not single <= {process[0] for process in self._removable}
 
-    def _has_witnesses(self, reports: SubjectReports) -> bool:
+    def _is_unreachable(self, reports: SubjectReports) -> bool:
         """Return whether a majority of the voters has probed the subject without an answer.
 
         The subject then needs fewer than ``l`` live observers. A sole voter must be confirmed by another
@@ -396,7 +412,7 @@ class CutDetector:
         if not reports.unreached:  # the common case
             return False
         voters = self._configuration.voters
-        if 2 * reports.witnesses.bit_count() <= min(len(voters), WITNESSES):
+        if 2 * reports.unreached_by.bit_count() <= min(len(voters), MAX_SWEEPERS):
             return False
         return len(voters) > 1 or self._is_voter_alone or bool(reports.reporters - {voters[0]})
 
@@ -424,17 +440,16 @@ class CutDetector:
         return update_of(subject) if reports.change is UPDATED else (subject.endpoint, subject.node_id)
 
     def _classify(self, process: Process, reports: SubjectReports) -> None:
-        """Classify a subject again: noise, unstable or stable."""
+        """Classify a subject again, and move it to the matching sets."""
         reported = reports.rings.bit_count()
         past_low = self._suspects if reports.removes else self._candidates
-        if reported >= self._l or self._has_witnesses(reports):
+        if reported >= self._l or self._is_unreachable(reports):
             past_low[process] = None
         else:
             past_low.pop(process, None)
             reports.inferred = 0
-        count, sure = reports.covered.bit_count(), self.has_multiple_reporters(reports)
-        has_failed = reports.expired and reports.removes and count >= self._l
-        if (count >= self._h and sure) or has_failed or (self.is_hurried and process in self._requested):
+        stability = self._amend(classify(reports.covered.bit_count(), self._h, self._l), process, reports)
+        if stability is STABLE:
             self._unstable.pop(process, None)
             self._stable[process] = None
             if reports.removes:
@@ -442,12 +457,23 @@ class CutDetector:
             return
         self._stable.pop(process, None)
         self._removable.pop(process, None)
-        is_settled = reports.expired or reports.dismissed
-        if is_settled or count < self._l or (reports.suppressed and not self.is_actionable(reports)):
+        if stability is IGNORED:
             self._unstable.pop(process, None)
         elif process not in self._unstable:
             self._unstable[process] = None
             self._newly_unstable.append(process)
+
+    def _amend(self, by_count: Stability, process: Process, reports: SubjectReports) -> Stability:
+        """Apply our additions to the result of the paper's rule."""
+        if self.is_hurried and process in self._requested:
+            return STABLE
+        if by_count is IGNORED or (by_count is STABLE and self.has_multiple_reporters(reports)):
+            return by_count
+        if reports.expired:
+            return STABLE if reports.removes else IGNORED
+        if reports.dismissed or (reports.suppressed and not self.is_actionable(reports)):
+            return IGNORED
+        return UNSTABLE
 
     def _infer(self) -> None:
         """Add implicit alerts: an edge counts as reported when both of its ends are past the low watermark.

@@ -57,9 +57,13 @@ class SubjectReports:
         self.unreached: dict[int, int] = {}
         """UNREACHABLE reports: for each revision, the bitmap of the voters that sent it."""
         self.inferred: int = 0
+        """The rings that count as reported because their observer has failed too: implicit alerts."""
         self.expired: bool = False
+        """It stayed unstable and nobody objected. A member then counts as failed, and a joiner is ignored."""
         self.suppressed: bool = False
+        """Its reporters are probably at fault themselves. It blocks no proposal until others confirm them."""
         self.dismissed: bool = False
+        """A noisy network explains its reports. It blocks no proposal, but H reports still remove it."""
 
     @property
     def rings(self) -> int:
@@ -72,7 +76,7 @@ class SubjectReports:
         return self.down | self.leaving | self.inferred
 
     @property
-    def witnesses(self) -> int:
+    def unreached_by(self) -> int:
         """The voters that do not reach the subject now, as a bitmap of their indices.
 
         An odd revision means that the voter has reached the subject again, so past faults do not add up.

@@ -105,7 +105,7 @@ def failures_of_the_fleet_reset_the_epoch(plant: pytest.MonkeyPatch) -> None:
 def one_witness_is_enough(plant: pytest.MonkeyPatch) -> None:
     """What a single voter does not reach counts as unreachable."""
 
-    def has_witnesses(detector: CutDetector, reports: SubjectReports) -> bool:
-        return reports.witnesses > 0
+    def is_unreachable(detector: CutDetector, reports: SubjectReports) -> bool:
+        return reports.unreached_by > 0
 
-    plant.setattr(CutDetector, "_has_witnesses", has_witnesses)
+    plant.setattr(CutDetector, "_is_unreachable", is_unreachable)

@@ -9,7 +9,7 @@ from math import inf
 from rapid.consensus.quorum import classic_quorum
 from rapid.consensus.statements import NO_RANK
 from rapid.detection.alert import Alert, AlertReason, Status
-from rapid.detection.alert_rules import WITNESSES, split_by_observer
+from rapid.detection.alert_rules import MAX_SWEEPERS, split_by_observer
 from rapid.detection.backoff import backoff
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports, ring_bits
@@ -108,8 +108,8 @@ class Epoch:
         )
         self._writes = Writes(context, configuration, self.detector, self.gossip, proposer.on_write, now)
         self._quorum_check = QuorumCheck(context, configuration)
-        sweeps = self.votes and (configuration.voter_index(me) or 0) < WITNESSES
-        if configuration.all_vote and configuration.size > WITNESSES:
+        sweeps = self.votes and (configuration.voter_index(me) or 0) < MAX_SWEEPERS
+        if configuration.all_vote and configuration.size > MAX_SWEEPERS:
             sweeps = False  # members rarely lack observers there, and the probes burden busy machines
         self._sweep = Sweep(configuration, me, settings) if sweeps else None
         self._resent, self._resend_at = 0, -inf

@@ -2,7 +2,7 @@
 
 Suresh, Malkhi, Gopalan, Porto Carreiro, Lokhandwala: *Stable and Consistent Membership at Scale with Rapid*,
 USENIX ATC 2018. Each docstring states the rule in our own words, and where this library departs from it.
-Section 5, in which a few processes decide for a large cluster, is not implemented.
+Section 5, in which a few processes decide for a large cluster, is tested in test_voters.py.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
-from rapid.detection.alert_rules import WITNESSES
+from rapid.detection.alert_rules import MAX_SWEEPERS
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import LEVEL_0_3
 from rapid.protocol.epoch.epoch import NAMED_VOTERS
@@ -341,13 +341,13 @@ def test_a_single_join_waits_for_others_only_just_after_a_view_change(size, age,
     assert alone.epoch.batch.due == age + (LAN.join_idle_window if is_prompt else LAN.batch_idle_window)
 
 
-@pytest.mark.parametrize("index", [WITNESSES - 1, WITNESSES, None])
+@pytest.mark.parametrize("index", [MAX_SWEEPERS - 1, MAX_SWEEPERS, None])
 def test_only_the_voters_that_an_alert_can_name_sweep(index):
     me = 39 if index is None else member(40, voters=39).view.voters[index].port - at(0).port
     alone = member(40, voters=39, me=me)
     alone.hears(0.0, alerts=(alone.down(me, 1), alone.down((me + 1) % 39, 1)))
     alone.run(2.0)
-    assert {to for _, to in alone.probed()} == ({at((me + 1) % 39)} if index == WITNESSES - 1 else set())
+    assert {to for _, to in alone.probed()} == ({at((me + 1) % 39)} if index == MAX_SWEEPERS - 1 else set())
 
 
 def test_in_a_noisy_network_a_sweep_takes_longer_to_find_a_member_silent():

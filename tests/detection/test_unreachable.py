@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
-from rapid.detection.alert_rules import REVISIONS_LIMIT, WITNESSES
+from rapid.detection.alert_rules import MAX_SWEEPERS, REVISIONS_LIMIT
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay import memory_size
@@ -106,10 +106,10 @@ def test_a_voter_reports_for_itself_only() -> None:
 
 def test_only_the_first_thirty_two_voters_have_room_in_a_report() -> None:
     reported = Reported(40)
-    last, next_one = reported.view.voters[WITNESSES - 1 : WITNESSES + 1]
-    report = reported.unreached(WITNESSES - 1)
+    last, next_one = reported.view.voters[MAX_SWEEPERS - 1 : MAX_SWEEPERS + 1]
+    report = reported.unreached(MAX_SWEEPERS - 1)
     assert reported.detector.problem(report._replace(observer=last)) is None
-    report = reported.unreached(WITNESSES)
+    report = reported.unreached(MAX_SWEEPERS)
     assert reported.detector.problem(report) == "not_an_observer"
     assert reported.detector.problem(report._replace(observer=next_one)) == "not_an_observer"
 
