@@ -80,7 +80,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 .PHONY: quick test lint format types docs reference proto demo install clean
 .PHONY: verify availability coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres linearizability tooz
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
-.PHONY: package check-package other-python compat
+.PHONY: package check-package other-python compat neighbours
 
 # prints the headings (##@) and the line (##) above each target
 help:
@@ -303,6 +303,11 @@ other-python: $(VENV)/.uv
 ## the tests of earlier releases and upgrades from them, the oldest dependencies, packages beside the library
 compat: $(VENV)/.installed-dev $(VENV)/.uv
 	$(BIN)/python -m tests.compat $(OPTIONS)
+
+# in a network with only loopback, where namespaces are available; needs openssl
+## the wheel under the newest tracing libraries, profilers and debuggers; OPTIONS="--only sentry"
+neighbours: $(VENV)/.installed-dev $(VENV)/.uv
+	$(BIN)/python -m tests.neighbours $(OPTIONS) $(PYTEST_FLAGS)
 
 # What the targets above install
 
