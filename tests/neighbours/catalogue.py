@@ -19,7 +19,9 @@ class Neighbour:
     at_start: str = ""
     """A line for a .pth file in its environment."""
     exits_at_sigterm: bool = False
-    """Whether it turns SIGTERM into an ordinary exit."""
+    """Whether it turns SIGTERM into an ordinary exit, which uvicorn logs with a traceback."""
+    keeps_samples: bool = False
+    """Whether it keeps objects for all code that runs, with or without a member."""
 
 
 BOTH = ("Threaded", "Async")
@@ -91,7 +93,7 @@ NEIGHBOURS = {
     "coverage": Neighbour("coverage"),
     "debugpy": Neighbour("debugpy", "", {"PYDEVD_DISABLE_FILE_VALIDATION": "1"}),
     "memray": Neighbour("memray"),
-    "pyinstrument": Neighbour("pyinstrument"),
+    "pyinstrument": Neighbour("pyinstrument", keeps_samples=True),
     "viztracer": Neighbour("viztracer", exits_at_sigterm=True),
-    "yappi": Neighbour("yappi"),
+    "yappi": Neighbour("yappi", keeps_samples=True),
 }

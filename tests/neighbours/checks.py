@@ -128,7 +128,7 @@ def test_a_sharded_service(name, start, collector, capsys):
         assert leaves_at(terminated, signal.SIGTERM)
         assert terminated.returncode == status_at_sigterm(name)
         reach_owners(seed)
-        for process in (seed, killed, terminated):
+        for process in (seed, killed) if NEIGHBOURS[name].exits_at_sigterm else (seed, killed, terminated):
             assert "Traceback" not in process.log, process.log
         get(seed, "/planted", 500)
         if NEIGHBOURS[name].traces:
@@ -140,7 +140,8 @@ def test_a_sharded_service(name, start, collector, capsys):
         print(f"{len(collector.spans)} spans, {foreign.total()} not of the service ", end="")
     assert not foreign, foreign
     # a leak is at least one object of a type for each call; asyncio keeps up to 100 cancelled timers
-    assert max(growth.values(), default=0) < 0.8 * CALLS, growth.most_common(5)
+    if not NEIGHBOURS[name].keeps_samples:
+        assert max(growth.values(), default=0) < 0.8 * CALLS, growth.most_common(5)
     assert [error for error in collector.errors if not OWN_ERRORS.search(error)] == []
     for method in NEIGHBOURS[name].traces:
         assert any(method in span for span in collector.spans), set(collector.spans)

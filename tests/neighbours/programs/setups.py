@@ -59,7 +59,7 @@ def logfire():
     import logfire
     from opentelemetry.instrumentation.grpc import GrpcAioInstrumentorClient, GrpcAioInstrumentorServer
 
-    logfire.configure(send_to_logfire=False, console=False)
+    logfire.configure(send_to_logfire=False, console=False, distributed_tracing=True)
     GrpcAioInstrumentorClient().instrument()
     GrpcAioInstrumentorServer().instrument()
     return logfire.instrument_asgi
