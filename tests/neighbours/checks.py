@@ -28,8 +28,8 @@ OF_THE_SERVICE = re.compile(
     r"^GET|fastapi\.|starlette\.|:ShardMiddleware$|:serve$|tenants|own_grpc|growth|objects|planted|shop\.Echo"
 )
 """Matches the spans of the service's requests and of its own gRPC."""
-OWN_ERRORS = re.compile("planted|_RequestCallError")
-"""The second ends a task on the service's loop when it stops its own gRPC server."""
+OWN_ERRORS = re.compile(r"planted|^fastapi\.endpoint$|_RequestCallError")
+"""The planted error, FastAPI's span for it, and the stop of the service's own gRPC server."""
 
 pytestmark = [
     pytest.mark.parametrize("when", ["first", "last"]),
