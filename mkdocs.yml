@@ -62,6 +62,7 @@ nav:
       - agent.md
       - upgrading.md
   - Reference:
+      - glossary.md
       - reference/api.md
       - reference/cli.md
       - reference/telemetry.md

@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.expander import drawing
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.messages import GossipBatch, Message
 from rapid.simulation import World
@@ -41,9 +40,23 @@ def main() -> None:
         (HERE / name).write_text(make(), encoding="utf-8")
 
 
-def overlay() -> str:
-    """All edges among 24 members, as `rapid overlay --svg` draws them."""
-    return drawing(_members(24), WIDTH)
+def three_rings() -> str:
+    """Three rings of eight members, with the observer and the subject of one member on each."""
+    configuration = _members(8)
+    chosen, parts = min(configuration.endpoints), []
+    for ring in range(3):
+        middle, member = 110 + 210 * ring, chosen
+        parts.append(f'<circle cx="{middle}" cy="105" r="75" fill="none" stroke="{GREY}"/>')
+        parts.append(_text((middle, 110), f"ring {ring}", anchor="middle"))
+        for place, colour in enumerate(("#222", DOWN, *[GREY] * 5, UP)):
+            x, y = middle + 75 * sin(pi * place / 4), 105 - 75 * cos(pi * place / 4)
+            parts.append(f'<circle cx="{x:.1f}" cy="{y:.1f}" r="13" fill="{colour}"/>')
+            parts.append(_text((x, y + 4.5), str(member.port - 7399), "white", "middle"))
+            member = configuration.observers(member)[ring]
+        observer, subject = configuration.observers(chosen)[ring], configuration.subjects(chosen)[ring]
+        parts.append(_text((middle, 218), f"{observer.port - 7399} observes 1", DOWN, "middle"))
+        parts.append(_text((middle, 236), f"1 observes {subject.port - 7399}", UP, "middle"))
+    return _svg(parts, WIDTH, 250)
 
 
 def observers() -> str:
@@ -102,7 +115,7 @@ def tallies() -> str:
 
 
 FIGURES: dict[str, Callable[[], str]] = {
-    "overlay.svg": overlay,
+    "rings.svg": three_rings,
     "observers.svg": observers,
     "tallies.svg": tallies,
 }

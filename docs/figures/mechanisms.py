@@ -1,4 +1,4 @@
-"""The drawings of the layers, of a hand-off and of a sponsor tree.
+"""The drawings of the layers, a hand-off, a sponsor tree, a member's states and a lease.
 
 python docs/figures/mechanisms.py          write them beside this file
 """
@@ -91,10 +91,56 @@ def sponsors() -> str:
     return _svg(parts, 376)
 
 
+def states() -> str:
+    """Draw the states of a node, and the usual transitions between them."""
+    parts: list[str] = []
+    for name, x, y, colour in (
+        ("New", 30, 30, GREY),
+        ("Joining", 30, 150, YELLOW),
+        ("Membership", 360, 150, GREEN),
+        ("Rejoining", 690, 150, YELLOW),
+        ("Departing", 360, 250, BLUE),
+        ("Closed", 360, 350, GREY),
+    ):
+        parts += [_box(x, y, 140, 44, colour), _text((x + 70, y + 27), name)]
+    for start, end, at, label in (
+        ((100, 74), (100, 148), (128, 118), "starts"),
+        ((170, 52), (400, 148), (372, 90), "resumes from a state file"),
+        ((170, 172), (358, 172), (264, 162), "is admitted, or founds"),
+        ((500, 163), (688, 163), (595, 153), "is evicted"),
+        ((690, 181), (502, 181), (595, 201), "is admitted again"),
+        ((430, 194), (430, 248), (354, 227), "its leave is decided"),
+        ((430, 294), (430, 348), (484, 322), "a peer knows"),
+        ((100, 194), (358, 372), (180, 296), "gives up"),
+        ((760, 194), (502, 372), (680, 296), "gives up"),
+    ):
+        parts += [*_arrow(start, end, TEXT), _text(at, label, FAINT)]
+    return _svg(parts, 420)
+
+
+def lease() -> str:
+    """Draw the leases of an owner that is cut off, and the wait of its successor. T is 200 units wide."""
+    parts = [*_moment(270, 30, "cut off", RED), *_moment(520, 30, "the voters decide v + 1")]
+    for y, name in ((62, "voters"), (106, "old owner"), (150, "new owner"), (206, "leases on v")):
+        parts.append(_text((20, y + 20), name, FAINT, "start"))
+    parts += _bar(130, 520, 62, BLUE, "grant leases on version v")
+    parts += _bar(520, 840, 62, BLUE, "grant leases on v + 1")
+    parts += _bar(130, 390, 106, GREEN, "works while it has a lease")
+    parts += _bar(390, 840, 106, GREY, "has cancelled its work")
+    parts += _bar(520, 740, 150, GREY, "waits T (1 + d)")
+    parts += _bar(740, 840, 150, GREEN, "works")
+    for row, label in enumerate(("lasts T (1 - d)", "renewed after T / 4", "the last renewal")):
+        parts += _bar(130 + 50 * row, 310 + 50 * row, 206 + 36 * row, YELLOW, label)
+    parts += _bar(520, 720, 206, RED, "the latest possible lease", dashed=True)
+    return _svg(parts, 328)
+
+
 FIGURES: dict[str, Callable[[], str]] = {
     "layers.svg": layers,
     "hand-off.svg": hand_off,
     "sponsors.svg": sponsors,
+    "states.svg": states,
+    "lease.svg": lease,
 }
 
 

@@ -127,5 +127,5 @@ STORIES = {
     "1 of 10 is killed, at 30 % TCP loss": partial(tell, 10, 1, NOISE, kill),
     "1 of 10 loses power, at 30 % TCP loss": partial(tell, 10, 1, NOISE, power_off),
     "10 healthy, at 10 % message loss": partial(tell, 10, 0, partial(lose, 0.1, tcp=False), None),
-    **{f"{size} healthy, at 30 % TCP loss": partial(tell, size, 0, NOISE, None) for size in (5, 10, 30)},
+    **{f"{size} healthy, at 30 % TCP loss": partial(tell, size, 0, NOISE, None) for size in (3, 5, 10, 30)},
 }
