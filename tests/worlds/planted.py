@@ -59,7 +59,8 @@ def tasks_of_callbacks_are_not_seen(plant):
     real = guard.Guard.watches
 
     def watches(self, task, *, is_being_created):
-        is_seen = task in self._watches or (is_being_created and asyncio.current_task() is not None)
+        is_known = task in self._work or task in self._others
+        is_seen = is_known or (is_being_created and asyncio.current_task() is not None)
         return is_seen and real(self, task, is_being_created=is_being_created)
 
     plant.setattr(guard.Guard, "watches", watches)
