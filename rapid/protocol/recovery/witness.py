@@ -50,7 +50,7 @@ class Witness:
         self._aliases: set[Endpoint] = set()
         """The other listed addresses at which this process has answered itself."""
         self._lag = Lag()
-        self.lag = 0.0
+        self.lag: float = 0.0
         """The longest lag that was too long for the wait, in seconds."""
         self._quorum_seen_at = -inf
         self._ended: Configuration | None = None
