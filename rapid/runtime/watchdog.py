@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 JOIN_PATIENCE = 5.0
 """Seconds after which a member that has not joined says why."""
-_IN_PROGRESS = r"seed \S+ is not in a cluster yet|cluster \w+ has not admitted this process yet$"
+_IN_PROGRESS = r"seed \S+ is not in a cluster yet|cluster \w+ has not admitted this process yet($|; \S+: )"
 """The reasons that a joiner also has when many processes start together."""
 _NO_SEED = r"no seed answered|seed \S+ (cannot be reached|does not answer)"
 """The reasons that it also has while the list of a witness lags behind a rollout."""
