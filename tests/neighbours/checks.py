@@ -15,7 +15,6 @@ import pytest
 
 from rapid import ViewChange, blocking
 from tests.docs.blocks import python
-from tests.support.ports import free_endpoints
 from tests.support.processes import ROOT, Programs
 from tests.support.waiting import WITHIN, wait_until
 
@@ -24,11 +23,13 @@ from .collector import collecting
 
 PROGRAMS = Path(__file__).with_name("programs")
 CALLS = 500
+FIRST_PORT = 17400 + 4 * int(os.environ.get("PYTEST_XDIST_WORKER", "0").removeprefix("gw"))
+"""Below the ephemeral ports, one of which an exporter could take while a process starts."""
 OF_THE_SERVICE = re.compile(
     r"^GET|fastapi\.|starlette\.|:ShardMiddleware$|:serve$|tenants|own_grpc|growth|objects|planted|shop\.Echo"
 )
 """Matches the spans of the service's requests and of its own gRPC."""
-OWN_ERRORS = re.compile(r"planted|^fastapi\.endpoint$|_RequestCallError")
+OWN_ERRORS = re.compile(r"planted|^fastapi\.endpoint|_RequestCallError")
 """The planted error, FastAPI's span for it, and the stop of the service's own gRPC server."""
 
 pytestmark = [
@@ -70,7 +71,7 @@ def start(name, when, collector, tmp_path):
 @contextmanager
 def cluster_of(start, program):
     """Yield three processes, and a function that signals one and returns whether its member has left."""
-    seed, own, *others = free_endpoints(4)
+    seed, own, *others = (f"127.0.0.1:{FIRST_PORT + offset}" for offset in range(4))
     endpoints = {start(program, seed): seed} | {start(program, other, seed): other for other in others}
 
     def leaves_at(process, number):

@@ -71,7 +71,9 @@ class Collector:
     def read_otlp(self, body, context=None):
         for span in find_fields(body, 1, 2, 2):  # resource_spans, scope_spans, spans
             (name,), status = find_fields(span, 5), find_fields(span, 15, 3)
-            self.add(name.decode(), 2 in status)
+            # not every name has the route, but the attributes have the path
+            paths = {text for text in find_fields(span, 9, 2, 1) if text.startswith(b"/")}
+            self.add(b" ".join([name, *sorted(paths)]).decode(), 2 in status)
         return b""
 
     def read_sentry(self, envelope):
