@@ -10,7 +10,7 @@ from rapid.errors import SettingsError
 from rapid.testing.engine.connections import Connection
 from rapid.testing.engine.wires import Condition, VirtualHost
 from rapid.testing.faults import ActiveFault
-from rapid.testing.network import Located
+from rapid.testing.network import HasEndpoint, Located
 from rapid.testing.virtual_faults import VirtualFaults, list_names
 from rapid.testing.virtual_hosts import Hosts
 
@@ -76,9 +76,9 @@ class ConnectionFaults(VirtualFaults):
             in_turn: Whether they are chosen in turn. Otherwise they are chosen at random.
         """
         require_bool("in_turn", in_turn)
-        front, backends = self._host(address), self._hosts(members)
-        if not backends:
-            raise SettingsError("members", "none given; name at least one member or address")
+        front, backends = self._host(address), self._require_hosts("members", members)
+        if backends == [front]:
+            raise SettingsError("members", "expected at least one host besides the balanced address")
         self.note(text := f"balance {front.machine.name} over {list_names(backends)}")
         choose = cycle(backends).__next__ if in_turn else lambda: self._wires.random.choice(backends)
         condition = Condition(lambda _, target: target is front, {"choose_backend": choose})
@@ -93,12 +93,19 @@ class ConnectionFaults(VirtualFaults):
         condition = Condition(lambda _, target: target in hosts, {"has_proxy": True})
         return self._impose("proxy", hosts, condition, f"proxy before {list_names(hosts)}")
 
+    def _require_hosts(self, name: str, given: Hosts) -> list[VirtualHost]:
+        """Refuse an empty list too, with which a test would pass without its fault."""
+        if not (isinstance(given, Iterable | HasEndpoint) and (hosts := self._hosts(given))):
+            raise SettingsError(name, f"expected at least one member or address, got {given!r}")
+        return hosts
+
     def _select_links(
         self, source: Hosts, target: Hosts, *, both: bool
     ) -> tuple[Callable[[VirtualHost, VirtualHost], bool], list[VirtualHost], str]:
         """Return a test for the links, the named hosts, and a text. None also stands for later hosts."""
         require_bool("both", both)
-        sources, targets = (None if hosts is None else self._hosts(hosts) for hosts in (source, target))
+        sources = None if source is None else self._require_hosts("source", source)
+        targets = None if target is None else self._require_hosts("target", target)
 
         def leads(one: VirtualHost, other: VirtualHost) -> bool:
             return (sources is None or one in sources) and (targets is None or other in targets)

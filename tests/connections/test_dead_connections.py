@@ -94,3 +94,12 @@ async def test_a_call_never_runs_on_another_member_that_its_address_leads_to(net
             with pytest.raises(rapid.NotExecuted):
                 await peers.call(a.view.member(b.endpoint), b"", timeout=2)
         assert await peers.call(a.view.member(b.endpoint), b"") == network.name(b).encode()
+
+
+@pytest.mark.parametrize("hosts", [[], 3, True])
+@virtual
+async def test_a_fault_without_a_host_is_refused(network, hosts) -> None:
+    for fault in (network.firewall, network.sever, network.limit_packets, network.balance):
+        with pytest.raises(rapid.SettingsError) as raised:
+            fault(network.address(), hosts)
+        assert raised.value.field in ("target", "members")
