@@ -77,7 +77,8 @@ class World:
 
     async def run(self):
         network, plan = self.network, self.plan
-        network.link(latency=(plan.latency / 5, plan.latency), loss=plan.loss)
+        network.link(latency=(plan.latency / 5, plan.latency))
+        loss = network.link(loss=plan.loss)
         if plan.balanced:
             network.balance(self.seeds[0], self.addresses[: plan.voters])
         for address in self.addresses:
@@ -94,6 +95,8 @@ class World:
             recovery=150,
         )
         self.is_busy, self.has_healed = False, True
+        if plan.lease < 1:  # two retransmissions outlast such a lease, so the loss is a fault that must end
+            loss.end()
         await self._check_progress()
         if plan.lasting:
             await self._check_lasting_fault()
