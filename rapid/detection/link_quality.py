@@ -248,14 +248,14 @@ class LinkQuality:
         """Return the other subjects, without a faulty group such as a slow zone.
 
         That group has ``WORSE`` times the trouble of the rest. Packet loss often spares a few subjects by
-        chance, so the smaller the rest is, the more trouble the group needs, unless it is steadily slow.
+        chance, so the smaller the rest is, the more trouble the group needs, unless most of it is slow.
         """
         others = [history for subject, history in self._histories.items() if subject != besides]
         others.sort(key=lambda other: other.trouble)
         for rest in range(1, len(others)):
-            least = others[rest].trouble
+            group, least = others[rest:], others[rest].trouble
             if least >= WORSE * max(1, others[rest - 1].trouble) and (
-                rest * least >= WINDOW or all(other.is_slow for other in others[rest:])
+                rest * least >= WINDOW or 2 * sum(other.is_slow for other in group) > len(group)
             ):
                 return others[:rest]
         return others

@@ -152,3 +152,8 @@ def test_a_voter_on_its_seat_observes_nobody():
     seated = Configuration.of(view.cluster_id, 2, map(member, range(1, 6)), LAN.k, seats=(member(0),))
     bench.monitor.configure(seated, at(0), bench.now)
     assert not bench.monitor.edges
+
+
+@pytest.mark.parametrize(("size", "minority"), [(2, 0), (3, 1), (4, 1), (5, 2), (20, 9)])
+def test_an_outage_takes_more_silent_subjects_than_a_minority_of_the_view(size, minority):
+    assert Bench(size).links.minority == minority

@@ -409,3 +409,25 @@ def test_an_outage_does_not_excuse_a_process_that_has_ended():
     links = after_outage(5.0)
     links.on_ended(ONE)
     assert not links.excuses(ONE, 100.0)
+
+
+def test_a_new_subject_is_not_slow_after_two_missed_probes():
+    links = watched(2)
+    for at in (0.0, 1.0):
+        miss(links, OTHERS[:1], 1, at=at, answer_at=at + 0.9)
+    assert is_noisy(links, 2.0, ONE)
+
+
+def test_a_member_that_is_no_subject_ends_no_outage_by_default():
+    links = watched(1)
+    miss(links, [ONE, OTHERS[0]], 1)
+    links.on_message(OTHERS[-1], 5.0)
+    assert not links.may_be_stalled(ONE, 5.0)
+
+
+@pytest.mark.parametrize(("slow", "is_apart"), [(2, False), (3, True)])
+def test_a_group_is_slow_when_most_of_it_is(slow, is_apart):
+    links = watched(5)
+    answer(links, OTHERS[:slow], 4, late=True)
+    miss(links, OTHERS[slow:4], 2, answer_at=1.0)
+    assert is_noisy(links, 2.0, ONE) is not is_apart

@@ -90,9 +90,9 @@ def test_outages_of_one_link_after_another_remove_nobody(outage, gap, voters) ->
 
 
 def unstable_in_noise():
-    """Cut a member off from three of its observers for good, in a network that loses a tenth."""
+    """Cut a member off from three of its observers for good, in a network that loses a fifth."""
     world, members = cluster(16, 16)
-    world.link(ANY, ANY, Link(loss=0.1))
+    world.link(ANY, ANY, Link(loss=0.2))
     world.run(15.0)
     world.black_hole(members[5], list(dict.fromkeys(world.newest.observers(members[5])))[:3])
     world.run(45.0)

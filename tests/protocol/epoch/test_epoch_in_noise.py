@@ -390,3 +390,21 @@ def test_a_member_that_was_cut_off_withdraws_all_reports_at_the_first_answer(sil
     links.on_message(at(subjects[0]), 1.1)
     alone.epoch.on_ack(at(subjects[0]), alone.member(subjects[0]).node_id, 1.1)
     assert alone.stats["reports_withdrawn"] == (0 if silent else len(subjects))
+
+
+@pytest.mark.parametrize(("case", "waits"), [("silent", True), ("ended", False), ("leaving", False)])
+@pytest.mark.parametrize("sender", [1, 3], ids=["a subject", "another member"])
+def test_after_an_outage_only_the_removal_of_a_silent_member_waits(case, waits, sender):
+    alone = member()
+    links = alone.context.links
+    links.watch((), [at(1), at(2)])
+    for number in (1, 2):
+        links.record(at(number), 0.0, answered=False)
+    if case == "ended":
+        links.on_ended(at(2))
+    status = Status.LEAVING if case == "leaving" else Status.DOWN
+    alone.hears(5.0, sender, alerts=(alone.down(2)._replace(status=status),))
+    alone.run(13.9)
+    assert (alone.epoch.agreement.proposal is None) is waits
+    alone.run(14.2)
+    assert [removal.endpoint for removal in alone.epoch.agreement.proposal.removed] == [at(2)]

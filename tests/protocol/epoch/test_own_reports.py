@@ -127,11 +127,12 @@ def test_a_forged_revision_cannot_use_up_the_revisions(revision: int, adopted: b
     assert own.withdraw(OTHER).revision == (revision + 1 if adopted else 1)
 
 
-def test_a_member_knows_when_all_of_its_subjects_are_silent() -> None:
+def test_a_member_lists_the_reports_that_it_has_not_withdrawn() -> None:
     own = OwnReports(ME)
     down(own, 0b11, 0.0)
     own.make(JOINER, Status.DOWN, 0b100, AlertReason.REFUSED, 0.0)
-    assert (own.find_all_silent(2), own.find_all_silent(3)) == ([OTHER.endpoint], [])
+    own.withdraw(JOINER)
+    assert own.list_reported() == [OTHER.endpoint]
 
 
 def test_an_objection_stands_until_the_member_reports_the_subject_itself() -> None:
