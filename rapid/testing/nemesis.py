@@ -349,7 +349,7 @@ class Nemesis:
             case "mtu":
                 return [network.limit_packets(fault.hosts, fault.to, size=int(fault.amount or 0))]
             case "balance":
-                return [network.balance(name, self._targets) for name in victims]
+                return [network.balance(name, self._targets) for name in victims if self._targets != [name]]
             case _:
                 return [await network.crash(*victims), network.proxy(*victims)]
 
