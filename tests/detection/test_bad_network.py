@@ -157,3 +157,21 @@ def test_a_voter_on_its_seat_observes_nobody():
 @pytest.mark.parametrize(("size", "minority"), [(2, 0), (3, 1), (4, 1), (5, 2), (20, 9)])
 def test_an_outage_takes_more_silent_subjects_than_a_minority_of_the_view(size, minority):
     assert Bench(size).links.minority == minority
+
+
+def test_a_silent_subject_is_reported_although_all_others_keep_answering_late():
+    bench = settled()
+    for subject in bench.subjects.values():
+        subject.rtt = RESEND + 0.01
+    bench.run(10.0)
+    bench.subjects[bench.one].silent_from = bench.now
+    bench.run(WINDOW + 5.0)
+    assert list(bench.verdicts) == [bench.one]
+
+
+def test_in_a_large_cluster_late_subjects_count_as_lag_although_they_are_a_minority():
+    bench = settled(30)
+    for subject in bench.subjects.values():
+        subject.rtt = RESEND + 0.1
+    bench.run(3.0)
+    assert bench.lag.at(bench.now) > 0
