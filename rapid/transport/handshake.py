@@ -58,7 +58,7 @@ async def explain_closure(addresses: Sequence[str], port: int, *, secure: bool, 
     if not secure:
         return _ONLY_TLS
     if secret:
-        return f"{_REJECTED}; perhaps the secrets differ, and it does not accept this member's first one"
+        return f"{_REJECTED}; perhaps the secrets differ, and it does not accept the caller's first secret"
     return f"{_REJECTED}; perhaps this member's certificate is not valid under its ca"
 
 

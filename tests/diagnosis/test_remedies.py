@@ -41,7 +41,8 @@ async def heals(network, finding, *addresses, pause=5):
 
 async def restart_as_told(service, finding, folder):
     stopped, files, seed = re.search(
-        r"stop all of (.*?)(, delete their state files,)? and start them again with (\S+) as", finding.remedy
+        r"stop (?:all of )?(.*?)(, delete \w+ state files?,)? and start \w+ again with (\S+) as",
+        finding.remedy,
     ).groups()
     await service.network.stop(*(addresses := stopped.split(", ")))
     await asyncio.gather(
@@ -83,6 +84,31 @@ async def test_quorum_lost(network, tmp_path, durable, first_seed_survives, choi
         await restart_as_told(service, finding, tmp_path)
     await service.settle(None if choice == "start the missing" else [a, b])
     await heals(network, finding, a)
+
+
+@virtual
+async def test_quorum_lost_after_only_one_voter_was_restarted(network):
+    service = await Service(network, 3).start(None)
+    a, b, c = service.addresses
+    await network.crash(b, c)
+    keep_joining(network, b, seeds=service.addresses)
+    await asyncio.sleep(25)
+    finding = await find(network, "quorum_lost", a)
+    assert (finding.suspects, b in finding.text) == ([c], True)
+    assert "seeds" not in (await find(network, "not_a_member", a)).remedy
+    await network.restart(*finding.suspects)
+    await service.settle()
+    await heals(network, finding, a)
+
+
+@virtual
+async def test_hung_names_the_work_that_stands_still(network):
+    [address] = (await Service(network, 1).start(work)).addresses
+    await asyncio.sleep(10)
+    network.block(address, 20)
+    finding = await find(network, "hung", address)
+    assert "move_when_hung" in finding.remedy
+    await heals(network, finding, address)
 
 
 @virtual

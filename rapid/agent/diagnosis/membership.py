@@ -75,12 +75,19 @@ def find_lost_quorums(facts: Facts) -> Iterator[Finding]:
         # a new process at a voter's address is no voter, and an older release may be one
         running = {report["endpoint"] for report in reports if report["votes"]}
         running |= {voter for voter in missing if voter in facts.failed and facts.runs(voter)}
-        gone, suspects = sorted(missing - running, key=natural), list_addresses(lost)
+        restarted = [it for it in facts.reports if it["endpoint"] in missing and it["state"] == "joining"]
+        gone = sorted(missing - running - set(list_addresses(restarted)), key=natural)
+        suspects = list_addresses(lost)
         text = (
             f"The quorum of cluster {cluster_id[:8]} is lost on {name_some(lost)}: no member can join or be"
             f" removed there, and exclusive work has stopped. Of {newest['voters']} voters, {len(running)}"
             " answered this command."
         ) + f" Missing: {list_some(gone)}." * bool(gone)
+        if restarted:
+            text += (
+                f" Restarted without a state file: {name_some(restarted)}. Such a process is a new member,"
+                " and does not count for this quorum."
+            )
         if others := [it for it in reports if it["state"] == "healthy" and it["version"] > newest["version"]]:
             remedy = (
                 f"The majority goes on, with {name_some(others)}. Repair the network to it. Force nothing."
@@ -98,14 +105,16 @@ def find_lost_quorums(facts: Facts) -> Iterator[Finding]:
 
 
 def _advise_survivors(survivors: list[Report]) -> str:
+    new_id = "the cluster gets a new id: tell each resource that checks fencing tokens."
     if any(report["witness"] for report in survivors):
         return (
-            "Repair the network to the missing voters, or delete their replicas on the platform. The"
-            " survivors continue by themselves once the witness no longer lists those. Force nothing."
+            "Repair the network to the missing voters, or delete their replicas on the platform. Force"
+            f" nothing. Once the witness no longer lists those, the survivors continue, and {new_id}"
         )
     return (
-        "Start the missing voters again at the same addresses, with their state files if they had any, or"
+        "Start all missing voters again at the same addresses, with their state files if they had any, or"
         f" repair the network to them. Only if they have ended for good, {advise_new_cluster(survivors)}."
+        f" Unless the voters still run or return with their state files, {new_id}"
     )
 
 
@@ -134,6 +143,7 @@ def find_failures(facts: Facts) -> Iterator[Finding]:
 
 
 def find_outsiders(facts: Facts) -> Iterator[Finding]:
+    working = {report["cluster_name"] for report in facts.reports if report["state"] == "healthy"}
     services = {reports[0]["cluster_name"] for reports in facts.clusters.values()}
     groups: dict[tuple[str, str], list[Report]] = defaultdict(list)
     for report in facts.reports:
@@ -145,6 +155,8 @@ def find_outsiders(facts: Facts) -> Iterator[Finding]:
             remedy = "Start it again."
         elif (name := reports[0]["cluster_name"]) not in services:
             remedy += _advise_without_cluster([it for it in facts.reports if it["cluster_name"] == name])
+        elif name not in working:
+            remedy = "Restore the quorum first, because nobody is admitted without it. Keep this one running."
         text = f"Outside the view, and {state}: {name_some(reports)}. The reason: {reason}."
         is_lasting = any(it["evictions"] or (it["uptime"] > YOUNG and state != "closed") for it in reports)
         addresses = list_addresses(reports)

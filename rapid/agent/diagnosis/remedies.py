@@ -23,8 +23,8 @@ def advise_command(members: Sequence[Report], *arguments: str) -> str | None:
         command = " ".join(f'"{word}"' if "[" in word else word for word in (*arguments, "--admin", url[0]))
         if is_loopback(url["host"]):
             return (
-                f"run 'rapid {command}' on the host, or in the container, of {report['endpoint']}, with its"
-                " token in RAPID_ADMIN_TOKEN if it has one"
+                f"run 'rapid {command}' on the host, or in the container, of {report['endpoint']}, with"
+                " RAPID_ADMIN_TOKEN set if that member has an admin token"
             )
         return f"run 'rapid {command}' on any host that reaches this URL, with the token in RAPID_ADMIN_TOKEN"
     return None
@@ -47,5 +47,9 @@ def advise_new_cluster(survivors: Sequence[Report]) -> str:
 
 def advise_restart(members: Sequence[Report], seed: str) -> str:
     """Return how members forget their cluster. One by one, or with its file, each would return to it."""
-    files = ", delete their state files," * any(report["durable"] is not False for report in members)
-    return f"stop all of {name_some(members)}{files} and start them again with {seed} as the only seed"
+    has_files = any(report["durable"] is not False for report in members)
+    if len(members) == 1:
+        steps = f"stop {name_some(members)}{', delete its state file,' * has_files} and start it"
+    else:
+        steps = f"stop all of {name_some(members)}{', delete their state files,' * has_files} and start them"
+    return f"{steps} again with {seed} as the only seed"

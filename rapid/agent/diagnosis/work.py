@@ -21,7 +21,11 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
             remedy = (
                 "Find the call that blocks its event loop in a stack dump, as py-spy takes it, or restart it."
             )
-            yield Finding("hung", True, f"The application on {me} hangs: {reason}.", remedy, [me])
+            text = f"The application on {me} hangs: {reason}."
+            if stalled := [title(block) for block in report["work"] if block["hung"] and block["owned"]]:
+                text += f" Its items of {list_some(stalled)} run nowhere unless the block has move_when_hung."
+                remedy += " With move_when_hung=True, a singleton or shards move to other members."
+            yield Finding("hung", True, text, remedy, [me])
         elif report["sick"]:
             text = f"{me} fails its own check, and does no work: {report['sick']}."
             remedy = "Repair the service that it checks. The member resumes by itself."
