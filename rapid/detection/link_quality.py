@@ -106,7 +106,7 @@ class LinkQuality:
         self._late_at = -inf
         self._degraded = False
         self._outage_began = self._recovery_ends = -inf
-        self.minority = 0
+        self.minority: int = 0
         """The most members that can fail while a majority remains. The silence of more is an outage."""
 
     def watch(self, kept: Collection[Endpoint], new: Collection[Endpoint]) -> None:

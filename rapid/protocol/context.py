@@ -92,7 +92,7 @@ class Context:
         self.witness: Witness | None = (
             None if options.witness_wait is None else Witness(self, options.witness_wait)
         )
-        self.observer_checks = ObserverChecks(me, own=options.checks)
+        self.observer_checks: ObserverChecks = ObserverChecks(me, own=options.checks)
         self._known_peers = KnownPeers()
 
     @property

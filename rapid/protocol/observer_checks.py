@@ -16,7 +16,7 @@ class ObserverChecks:
     def __init__(self, me: Endpoint, *, own: bool) -> None:
         self._me, self._own = me, own
         self._differing = BoundedDict[Endpoint, Member](PEERS)
-        self.is_checked = False
+        self.is_checked: bool = False
         """Whether a member with a health check has ever probed this process."""
 
     def probed(self, sender: Endpoint, mine: Configuration, *, checks: bool) -> None:
