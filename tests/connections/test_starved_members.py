@@ -108,3 +108,14 @@ async def test_one_blocked_link_removes_nobody(network) -> None:
             assert service.runs_on(members)
         await asyncio.sleep(20)
     assert not list_removed(network)
+
+
+@pytest.mark.parametrize("seconds", [7, 25])
+@virtual(strict=True)
+async def test_no_owner_is_removed_after_an_outage_of_the_whole_network(network, seconds) -> None:
+    members = await (service := Service(network)).start(4)
+    with network.link(loss=1):
+        await asyncio.sleep(seconds)
+    await asyncio.sleep(STATED)
+    assert service.runs_on(members)
+    assert not list_removed(network)

@@ -479,3 +479,15 @@ def test_every_failure_detector_works_with_every_preset(
     assert 2 * interval + 2 * timeout - SLACK <= took <= 4 * interval + 2 * timeout + SLACK
     bench.subjects[bench.other].refuses_from = bench.now
     assert bench.until_verdict(bench.other) <= interval + 5 * (settings.probe_retry + RTT)
+
+
+def test_a_starved_subject_is_reported_after_four_probes_although_it_answers() -> None:
+    bench = Bench()
+    bench.run(20.0)
+    bench.subjects[bench.one].silent_from, edge, reports = bench.now, bench.edge(bench.one), []
+    for _ in range(4):
+        bench.until(lambda before=edge.sequence: edge.sequence != before)
+        assert not bench.monitor.on_starved(bench.one, edge.sequence - 1, bench.now)
+        reports.append(len(bench.monitor.on_starved(bench.one, edge.sequence, bench.now)))
+    assert reports == [0, 0, 0, 1]
+    assert edge.reason is AlertReason.STARVED
