@@ -277,10 +277,10 @@ def test_with_a_witness_a_member_holds_while_it_is_listed_and_grants_once_it_is_
         return voter.absence.may_hold(now), voter.absence.may_grant(now)
 
     assert rights(0.0) == (False, False)
-    for now in (0.0, 10.0):
+    for now in (0.0, 5.0, 10.0, 15.0):
         witness.on_list([ME], now, now)
         assert rights(now) == (True, False)
-    for now in (20.0, 30.0):
+    for now in (20.0, 25.0, 30.0):
         witness.on_list([ME], now, now)
     assert rights(30.0) == (True, True)
     assert rights(30.0 + wait) == (False, False)

@@ -170,7 +170,7 @@ def lets_nobody_in(stage: ScriptedNetwork, near: list[Node], how: str) -> None:
         if how == "answers nothing" and to in members and isinstance(message, JoinRequest):
             return None
         probed = isinstance(message, Probe) and message.cluster_id is not None
-        if how == "cannot reach them" and source in members and probed:
+        if how == "cannot reach them" and source in members and to not in members and probed:
             return None
         return message
 
