@@ -76,3 +76,20 @@ def test_a_member_that_hears_of_no_lease_is_removed_from_its_level_on(has_older_
     use(net, victim)
     assert not net.until(lambda: agree(others, len(others)), 14)
     assert net.until(lambda: agree(others, len(others)), 8) is not has_older_member
+
+
+def test_a_lease_is_lacking_once_it_was_needed_in_vain_for_its_duration(context) -> None:
+    lease = context.lease
+    lease.begin(view(Net().form(1)[0]), None, 0)
+    assert not lease.is_lacking(100)
+    lease.use(True, 100)
+    assert (lease.is_lacking(102), lease.is_lacking(102.1)) == (False, True)
+    lease.until = 110
+    assert (lease.is_lacking(112), lease.is_lacking(112.1)) == (False, True)
+    lease.end()
+    assert not lease.is_lacking(200)
+
+
+def test_no_lease_is_tried_at_the_subject_even_if_it_is_the_only_voter(context) -> None:
+    mine = view(Net().form(1)[0])
+    assert not Starvation(context).try_lease(mine, mine.first_voter, 0)
