@@ -50,6 +50,7 @@ class Block(Generic[Key]):
         self._supervisor: Supervisor[Key] | None = None
 
     async def __aenter__(self) -> Self:
+        await self._wait_for_abandoned()
         if self._supervisor is not None:
             raise StateError("this block can be entered once; make a new one")
         services = self._services
@@ -67,6 +68,12 @@ class Block(Generic[Key]):
         """Hand off this member's items, and wait until their functions have ended."""
         assert self._supervisor is not None, "it was entered"
         await self._supervisor.exit(error)
+
+    async def _wait_for_abandoned(self) -> None:
+        """Give earlier blocks of this name, whose exit was cancelled, up to one lease to end their work."""
+        earlier = self._services.lease.find_blocks(self._job.kind, self._job.name)
+        if ends := [one.ended for one in earlier if isinstance(one, Supervisor) and one.is_abandoned]:
+            await asyncio.wait(map(asyncio.wrap_future, ends), timeout=self._services.settings.lease)
 
     def _create_offer(self, services: Services) -> Offer | None:
         job, assignment = self._job, self._assignment

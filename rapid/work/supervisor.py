@@ -87,6 +87,10 @@ class Supervisor(Generic[Key]):
         """Resolves when the block begins to end, with the seconds to wait for the others' agreement."""
         self._leaves = False
         self._retired: Future[None] = uncancellable_future()
+        self.ended: Future[None] = uncancellable_future()
+        """Done when no function runs any more, and the member has forgotten the block."""
+        self.is_abandoned = False
+        """Whether :meth:`exit` was cancelled, and so may return while the work still cleans up."""
         self._failure: BaseException | None = None
         self._body = asyncio.current_task()
         """The task that entered the block, until it exits."""
@@ -119,6 +123,7 @@ class Supervisor(Generic[Key]):
             await asyncio.wait([self._main])
         except asyncio.CancelledError:
             self._client.hurried = error is not None
+            self.is_abandoned = True
             self._main.cancel()
             await asyncio.wait([self._main])
             raise
@@ -470,6 +475,7 @@ class Supervisor(Generic[Key]):
             self._client.give_up(self, self.state.last_owned)
         self._reporter.stop()
         self._client.unregister_block(self)
+        self.ended.set_result(None)
 
     def _set_retired(self) -> None:
         with self.state.lock:
