@@ -50,7 +50,8 @@ class Block(Generic[Key]):
         self._supervisor: Supervisor[Key] | None = None
 
     async def __aenter__(self) -> Self:
-        await self._wait_for_abandoned()
+        if self._services.view is not None:
+            await self._wait_for_abandoned()
         if self._supervisor is not None:
             raise StateError("this block can be entered once; make a new one")
         services = self._services
