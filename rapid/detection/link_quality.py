@@ -140,7 +140,7 @@ class LinkQuality:
         else:
             history.streak, history.is_unhealthy = 0, not healthy
 
-    def refused(self, subject: Endpoint) -> None:
+    def on_refused(self, subject: Endpoint) -> None:
         """Record that the subject's host has refused a probe. That says nothing about the network."""
         history = self._histories[subject]
         history.refusals, history.streak = history.refusals + 1, 0
@@ -149,7 +149,7 @@ class LinkQuality:
         """Record the proof that the subject's process has ended."""
         self._histories[subject].refusals = REFUSALS
 
-    def heard(self, subject: Endpoint, now: float, *, resent: bool) -> None:
+    def on_heard(self, subject: Endpoint, now: float, *, resent: bool) -> None:
         """Record any answer of a subject. It is late if its probe was ``resent``, or counted as missed."""
         self.on_message(subject, now)
         history = self._histories[subject]

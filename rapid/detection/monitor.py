@@ -246,13 +246,13 @@ class Monitor:
                 self._advance(edge, deferrals, now)
         return self._take_steps()
 
-    def answered(self, endpoint: Endpoint, node_id: NodeId, sequence: int, now: float) -> Sequence[Step]:
+    def on_answered(self, endpoint: Endpoint, node_id: NodeId, sequence: int, now: float) -> Sequence[Step]:
         """Handle a probe acknowledgement from the process ``node_id`` at this endpoint."""
         self._discard_if_stalled(now)
         self._measure_delay(endpoint, sequence, now)
         edge = self.edges.get(endpoint)
         if edge is not None and node_id == edge.subject.node_id and not edge.misses_allowed:
-            self._links.heard(endpoint, now, resent=edge.phase == PROBED_TWICE and not edge.acked)
+            self._links.on_heard(endpoint, now, resent=edge.phase == PROBED_TWICE and not edge.acked)
         edge = self._waiting_edge(endpoint, sequence)
         if edge is None:
             return NOTHING
@@ -266,7 +266,7 @@ class Monitor:
             self._steps.append(Faulty(edge))
         return self._take_steps()
 
-    def health_checked(
+    def on_health_checked(
         self, endpoint: Endpoint, node_id: NodeId, sequence: int, passed: bool, now: float
     ) -> Sequence[Step]:
         """Handle the result of the application's health check for a probe."""
@@ -288,7 +288,7 @@ class Monitor:
             self._fail(edge, AlertReason.STARVED, now)
         return self._take_steps()
 
-    def refused(self, endpoint: Endpoint, now: float) -> Sequence[Step]:
+    def on_refused(self, endpoint: Endpoint, now: float) -> Sequence[Step]:
         """Handle a refused or reset connection to this endpoint."""
         self._discard_if_stalled(now)
         edge = self.edges.get(endpoint)
@@ -302,7 +302,7 @@ class Monitor:
             self.probe_soon(endpoint, now)
         return self._take_steps()
 
-    def ended(self, node_ids: Container[NodeId]) -> Sequence[Step]:
+    def on_ended(self, node_ids: Container[NodeId]) -> Sequence[Step]:
         """Handle the proof that these processes have ended, which needs no further probe."""
         for edge in self.edges.values():
             if not edge.replaced and edge.subject.node_id in node_ids:
@@ -334,7 +334,7 @@ class Monitor:
             return
         timeout = self._settings.probe_timeout
         self._set_lateness(edge, min(max(0.0, now - sent_at - timeout / 2), timeout))
-        self._lag.called(now - self._lateness, now)
+        self._lag.on_called(now - self._lateness, now)
 
     def _set_lateness(self, edge: Edge, late: float) -> None:
         edge.late = late
@@ -451,7 +451,7 @@ class Monitor:
         edge.failed_by, edge.refused_at = AlertReason.REFUSED, now
         for _ in range(int(max(1.0, due))):
             edge.record(False, now, settings.probe_interval)
-            self._links.refused(edge.subject.endpoint)
+            self._links.on_refused(edge.subject.endpoint)
 
     def _answer_timeout(self, now: float) -> float:
         """Return the seconds to wait for an answer to each message of a probe."""

@@ -28,7 +28,7 @@ class TimerLag:
         self._worst = 0.0
         self._at = -inf
 
-    def called(self, due: float, now: float) -> None:
+    def on_called(self, due: float, now: float) -> None:
         """Record that a timer due at ``due`` fired at ``now``."""
         late = min(now - due, self._limit)
         if late > ACCURACY and late >= self.at(now):

@@ -57,7 +57,7 @@ class CatchUp:
         self.is_applying = False
         """Whether a large cut is being applied. A peer that is ahead would send the same cut again."""
 
-    def installed(self, before: Configuration | None, cut: Cut | None) -> None:
+    def on_installed(self, before: Configuration | None, cut: Cut | None) -> None:
         """Record a newly installed configuration. ``cut`` is None after a snapshot."""
         if cut is not None and before is not None:
             self._history.append(before.version, cut)

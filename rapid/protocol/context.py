@@ -150,7 +150,7 @@ class Context:
     def install(self, configuration: Configuration) -> Configuration | None:
         """Make this the newest known configuration, and return the previous one."""
         before, self.configuration = self.configuration, configuration
-        self._known_peers.installed(before, configuration)
+        self._known_peers.on_installed(before, configuration)
         return before
 
     def set_seeds(self, seeds: Iterable[Endpoint]) -> None:

@@ -17,7 +17,7 @@ class KnownPeers:
     def __init__(self) -> None:
         self._past: dict[Endpoint, None] = {}
 
-    def installed(self, before: Configuration | None, after: Configuration) -> None:
+    def on_installed(self, before: Configuration | None, after: Configuration) -> None:
         """Remember the members that the new view no longer has."""
         if before is None or before is after:
             return

@@ -46,7 +46,7 @@ class LeaveProcedure:
         announce(self._context.me, node_id, mine, self._context.outbox, self._attempts)
         self._attempts += 1
 
-    def decided(self, without_me: Configuration, now: float, *, is_needed: bool = False) -> None:
+    def on_decided(self, without_me: Configuration, now: float, *, is_needed: bool = False) -> None:
         """Record the decided configuration that no longer contains this member.
 
         ``is_needed``: the others cannot recover the decision without this member's stored vote, so the leave
@@ -56,7 +56,7 @@ class LeaveProcedure:
         if not is_needed:
             self.due = min(self.due, now + 2 * self._context.settings.probe_interval)
 
-    def heard(self, version: int) -> bool:
+    def on_heard(self, version: int) -> bool:
         """Record that a member has this version, and return whether the wait is over."""
         if self._agreed_at is None or version < self._agreed_at:
             return False

@@ -285,8 +285,8 @@ class Membership:
         if self.leave is not None:
             self.announce_leave(now)
         if self.move is not None:
-            self.move.installed(now)
-        if self.forcing is not None and not self.forcing.installed(mine, now):
+            self.move.on_installed(now)
+        if self.forcing is not None and not self.forcing.on_installed(mine, now):
             self.forcing = None
         self.start_update(now)
         self.release_seats((), now)
@@ -312,11 +312,11 @@ class Membership:
         """Keep a lease from now on, or no longer. The application works on nothing at this moment."""
         self._context.lease.use(used, now)
         self.start_update(now)
-        self.released(now)
+        self.on_released(now)
 
-    def released(self, now: float) -> None:
+    def on_released(self, now: float) -> None:
         """Act on a release of the application."""
-        self.leasing.released(now)
+        self.leasing.on_released(now)
         if self.leave is not None and now < self.announce_leave_at and now >= self._context.lease.until:
             self.announce_leave(now)
 

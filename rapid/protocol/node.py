@@ -179,7 +179,7 @@ class Node:
     def restore(self, state: DurableState, now: float) -> None:
         """Continue as the process that has stored this state, with its node id, promises and updates.
 
-        Call :meth:`discovered` as soon as the seeds are known. If the cluster has gone on without this
+        Call :meth:`on_discovered` as soon as the seeds are known. If the cluster has gone on without this
         member, it learns that from the others, and joins again. Options that differ from those of the earlier
         process are an update. Raises :class:`StateError` when the state is of another address or has other
         rings.
@@ -195,7 +195,7 @@ class Node:
         restore(self._parts, state, now)
         settle(self._parts, now)
 
-    def discovered(self, seeds: Sequence[Endpoint], now: float) -> None:
+    def on_discovered(self, seeds: Sequence[Endpoint], now: float) -> None:
         """Answer :class:`Discover` with the present addresses of the seeds."""
         self._advance(now)
         context, state = self._context, self._parts.state
@@ -205,13 +205,13 @@ class Node:
             self._parts.search.on_lookup(before, now)
         elif state.attempt is not None:
             last_members = state.last_members if isinstance(state, Rejoining) else ()
-            state.attempt.discovered(rejoin_targets(context, last_members))
+            state.attempt.on_discovered(rejoin_targets(context, last_members))
 
-    def ended(self, node_ids: Mapping[NodeId, bool], now: float) -> None:
+    def on_ended(self, node_ids: Mapping[NodeId, bool], now: float) -> None:
         """Take the proof that these processes have ended, and that none goes on under their node ids.
 
         When the other voters can never agree again, the first seed founds a new cluster. The proof counts for
-        the present configuration or attempt to join, so repeat it with each :meth:`discovered`. The values
+        the present configuration or attempt to join, so repeat it with each :meth:`on_discovered`. The values
         say whether a process's work has ended too, so that nobody needs to wait for its lease.
         """
         self._advance(now)
@@ -219,12 +219,12 @@ class Node:
         self._context.lease.has_stopped = node_ids
         if isinstance(state, Membership):
             state.epoch.on_ended(node_ids)
-            state.follow(self._parts.monitor.ended(node_ids), now)
+            state.follow(self._parts.monitor.on_ended(node_ids), now)
         elif state.attempt is not None:
             state.attempt.record_ended(node_ids)
         settle(self._parts, now)
 
-    def listed(self, addresses: Sequence[Endpoint], asked_at: float, now: float) -> None:
+    def on_listed(self, addresses: Sequence[Endpoint], asked_at: float, now: float) -> None:
         """Take the witness' answer to a look-up that began at ``asked_at``; an empty one if it has failed."""
         self._advance(now)
         witness, state = self._context.witness, self._parts.state
@@ -364,7 +364,7 @@ class Node:
         self._advance(now)
         self._context.lease.release(cluster_id, version)
         if isinstance(self._parts.state, Membership):
-            self._parts.state.released(now)
+            self._parts.state.on_released(now)
         settle(self._parts, now)
 
     def force_new_cluster(self, now: float) -> None:
@@ -424,14 +424,14 @@ class Node:
         )
         return acceptance.refusal(header, here)
 
-    def send_failed(self, endpoint: Endpoint, now: float, *, refused: bool) -> None:
+    def on_send_failed(self, endpoint: Endpoint, now: float, *, refused: bool) -> None:
         """Handle a failed connection. ``refused``: the host has refused or reset it."""
         self._advance(now)
         if (attempt := self._parts.state.attempt) is not None:
             attempt.unreachable(endpoint, now, refused=refused)
         if refused:
-            self._follow_monitor(self._parts.monitor.refused(endpoint, now), now)
-            self._parts.join_handler.refused(endpoint)
+            self._follow_monitor(self._parts.monitor.on_refused(endpoint, now), now)
+            self._parts.join_handler.on_refused(endpoint)
             if self._context.witness is not None:
                 self._context.witness.on_refused(endpoint, now)
         settle(self._parts, now)
@@ -441,25 +441,25 @@ class Node:
         """The observers that have a health check while this member has none, or the reverse."""
         return self._context.observer_checks.list_differing(self._context.configuration)
 
-    def health_checked(
+    def on_health_checked(
         self, endpoint: Endpoint, node_id: NodeId, sequence: int, passed: bool, now: float
     ) -> None:
         """Answer the :class:`HealthCheckRequest` with this node id and sequence number."""
         self._advance(now)
         if sequence == reexamination.SEQUENCE:
-            self._parts.reexamination.health_checked(endpoint, node_id, passed)
+            self._parts.reexamination.on_health_checked(endpoint, node_id, passed)
         elif sequence:
-            steps = self._parts.monitor.health_checked(endpoint, node_id, sequence, passed, now)
+            steps = self._parts.monitor.on_health_checked(endpoint, node_id, sequence, passed, now)
             self._follow_monitor(steps, now)
         else:
-            self._parts.join_handler.health_checked(endpoint, node_id, passed, now)
+            self._parts.join_handler.on_health_checked(endpoint, node_id, passed, now)
         settle(self._parts, now)
 
     def wake(self, now: float) -> None:
         """Run all timers that are due."""
         self._advance(now)
         if (due := self.deadline()) is not None:
-            self._context.lag.called(due, now)
+            self._context.lag.on_called(due, now)
         self._context.absence.wake(now)
         self._parts.join_handler.wake(now)
         state = self._parts.state

@@ -19,7 +19,7 @@ class ObserverChecks:
         self.is_checked: bool = False
         """Whether a member with a health check has ever probed this process."""
 
-    def probed(self, sender: Endpoint, mine: Configuration, *, checks: bool) -> None:
+    def on_probed(self, sender: Endpoint, mine: Configuration, *, checks: bool) -> None:
         """Take a probe of this very process, which says whether its sender has a health check."""
         self.is_checked |= checks
         if checks is self._own:

@@ -30,11 +30,11 @@ class NodeOptions:
     cluster_name: str = ""
     checks: bool = False
     """Whether the application checks the health of subjects and joiners. Each probe then comes with a
-    :class:`HealthCheckRequest`, which :meth:`Node.health_checked` answers within the probe's timeout."""
+    :class:`HealthCheckRequest`, which :meth:`Node.on_health_checked` answers within the probe's timeout."""
     durable: bool = False
     """Whether to output a :class:`Save` before the messages that depend on it, for :meth:`Node.restore`."""
     witness_wait: float | None = None
-    """Seconds for which a witness must omit an address, if :meth:`Node.listed` brings its answers."""
+    """Seconds for which a witness must omit an address, if :meth:`Node.on_listed` brings its answers."""
     witness_is_current: bool = False
     """Whether the witness has no cache, so that a listed replica that is silent probably runs."""
     level: int = PROTOCOL_LEVEL

@@ -166,12 +166,12 @@ class Save:
 
 @dataclass(slots=True)
 class Discover:
-    """Look the seeds up again, and call :meth:`Node.discovered` with them."""
+    """Look the seeds up again, and call :meth:`Node.on_discovered` with them."""
 
 
 @dataclass(slots=True)
 class HealthCheckRequest:
-    """Have the application check a process, and call :meth:`Node.health_checked` with the same sequence
+    """Have the application check a process, and call :meth:`Node.on_health_checked` with the same sequence
     number."""
 
     member: Member

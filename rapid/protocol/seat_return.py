@@ -36,7 +36,7 @@ class SeatReturn:
         )
         return f"this voter has kept its seat, but {waits}"
 
-    def installed(self, now: float) -> None:
+    def on_installed(self, now: float) -> None:
         """Ask again at once in the next configuration."""
         if self.check is None:
             self.due = now

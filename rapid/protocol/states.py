@@ -76,10 +76,10 @@ class Rejoining:
         assert waits_for is not None, "an evicted process is checked, and then joins"
         return waits_for.reason
 
-    def probed(self, former_member: Endpoint) -> None:
+    def on_probed(self, former_member: Endpoint) -> None:
         """Ask this peer as well from now on. It is in a cluster, and may be the only way into it."""
         if self.check is not None:
-            self.check.probed(former_member)
+            self.check.on_probed(former_member)
         if former_member not in self.last_members:
             self.last_members = (*self.last_members, former_member)
 

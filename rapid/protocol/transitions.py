@@ -73,7 +73,7 @@ def found(
         if isinstance(parts.state, Membership):
             parts.rivals.report(context.me, ClusterSummary(cluster_id, 1), now, merging=True)
         context.embargo.reset(now, recent=True)
-        parts.rivals.joined(cluster_id, now)
+        parts.rivals.on_joined(cluster_id, now)
         enter(parts, Configuration.of(cluster_id, 1, everyone, k), (), now)
         return
     successor = Configuration.of(cluster_id, predecessor.version + 1, everyone, k, predecessor.values)
@@ -105,7 +105,7 @@ def follow_successor(parts: Parts, notice: NewClusterForced, now: float) -> None
     context, state, theirs = parts.context, parts.state, notice.configuration
     assert context.configuration is not None, "only a cluster is replaced"
     if isinstance(state, Membership) and not theirs.takes_part(context.member):
-        parts.catch_up.installed(context.install(theirs), None)
+        parts.catch_up.on_installed(context.install(theirs), None)
         on_removed(parts, state, theirs, now)
         return
     parts.succession.replaced_version = notice.version
@@ -118,7 +118,7 @@ def on_admitted(parts: Parts, attempt: JoinAttempt, snapshot: Snapshot, now: flo
     """Enter the cluster that has admitted this process, and share its embargo."""
     parts.context.embargo.reset(now, recent=attempt.recent, notice=attempt.embargo(now))
     parts.member_since = now
-    parts.rivals.joined(snapshot.configuration.cluster_id, now)
+    parts.rivals.on_joined(snapshot.configuration.cluster_id, now)
     enter(parts, snapshot.configuration, snapshot.predecessors, now, attempt)
 
 
@@ -140,7 +140,7 @@ def restore(parts: Parts, stored: DurableState, now: float) -> None:
             context.restored_in = mine
         if stored.recent:
             context.embargo.reset(now, recent=True)
-            parts.rivals.joined(mine.cluster_id, now)
+            parts.rivals.on_joined(mine.cluster_id, now)
         parts.monitor.await_restarts(now)
         enter(parts, mine, stored.predecessors, now, stored=stored)
 
@@ -160,8 +160,8 @@ def enter(
     context.lineage.enter(configuration.cluster_id, predecessors)
     context.absence.reset()
     if before is not None and before.values and before.cluster_id != configuration.cluster_id:
-        context.absence.record_gap()
-    parts.catch_up.installed(before, None)
+        context.absence.begin_era()
+    parts.catch_up.on_installed(before, None)
     if state.forcing is not None:
         state.forcing.reject(f"{context.me} has joined cluster {configuration.cluster_id} in the meantime")
     if state.move is not None and state.move.attempt is not attempt:
@@ -235,7 +235,7 @@ def install(
     """Follow this member's cluster into a later configuration. ``cut`` is None after a snapshot."""
     context = parts.context
     before = context.install(configuration)
-    parts.catch_up.installed(before, cut)
+    parts.catch_up.on_installed(before, cut)
     may_keep_seat = (context.options.rejoin or state.seat is not None) and not state.has_arrived
     if not (
         configuration.includes(context.member) or (may_keep_seat and configuration.has_seat(context.member))
@@ -317,7 +317,7 @@ def keep_seat(parts: Parts, state: Membership, now: float) -> None:
     context, mine = parts.context, state.configuration
     context.outbox.notify(Seated(mine))
     if state.seat is not None:
-        state.seat.installed(now)
+        state.seat.on_installed(now)
         return
     state.seat = SeatReturn(context, now, next_rejoin_pause(parts, now))
     state.timer = JoinTimer(context.settings, now, rejoining=True)
@@ -392,7 +392,7 @@ def on_removed(parts: Parts, state: Membership, without_me: Configuration, now: 
         )
         context.has_left |= not is_needed
         stop(parts, now)
-        state.leave.decided(without_me, now, is_needed=is_needed and not context.has_left)
+        state.leave.on_decided(without_me, now, is_needed=is_needed and not context.has_left)
         parts.state = Departing(state.leave, None if context.has_left else state.epoch)
         return
     if state.has_arrived:
@@ -487,5 +487,5 @@ def close(parts: Parts, event: Event, now: float) -> None:
 
 def on_version_seen(parts: Parts, version: int, now: float) -> None:
     """Record that another member is at this version, which may end a departure."""
-    if isinstance(parts.state, Departing) and parts.state.leave.heard(version):
+    if isinstance(parts.state, Departing) and parts.state.leave.on_heard(version):
         close(parts, Left(agreed=True), now)

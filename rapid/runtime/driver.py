@@ -325,7 +325,7 @@ class Driver:
             self._discovery.start(self._known_as, self._on_list)
 
     def _on_list(self, addresses: Sequence[Endpoint], asked_at: float) -> None:
-        self._turn(lambda core, now: core.listed(addresses, asked_at, now))
+        self._turn(lambda core, now: core.on_listed(addresses, asked_at, now))
 
     def _register(self, core: Core) -> None:
         """Bring this member's entry in the directory up to date."""
@@ -337,7 +337,7 @@ class Driver:
     def _check_directory(self) -> None:
         """Look for members that have ended, without waiting for the node's next look-up."""
         if self._registration is not None:
-            self._look_up(lambda core, seeds, now: core.discovered(seeds, now))
+            self._look_up(lambda core, seeds, now: core.on_discovered(seeds, now))
 
     def _restore(self) -> None:
         """Go on at once, because the seeds may be looked up in vain."""
@@ -347,9 +347,9 @@ class Driver:
         self._turn(lambda core, now: core.restore(state, now))
         self.restored = None
         if self._discovery is None:  # it has founded its cluster, and is the seed of the others
-            self._turn(lambda core, now: core.discovered([me], now))
+            self._turn(lambda core, now: core.on_discovered([me], now))
         else:
-            self._look_up(lambda core, seeds, now: core.discovered(seeds, now))
+            self._look_up(lambda core, seeds, now: core.on_discovered(seeds, now))
 
     def _leave(self) -> None:
         if self._discovering is not None:
@@ -380,13 +380,13 @@ class Driver:
         return self._core.refusal(header)
 
     def _send_failed(self, endpoint: Endpoint, refused: bool) -> None:
-        self._turn(lambda core, now: core.send_failed(endpoint, now, refused=refused))
+        self._turn(lambda core, now: core.on_send_failed(endpoint, now, refused=refused))
         if refused:
             self._check_directory()
 
     def _health_checked(self, member: Member, sequence: int, passed: bool) -> None:
         self._turn(
-            lambda core, now: core.health_checked(member.endpoint, member.node_id, sequence, passed, now)
+            lambda core, now: core.on_health_checked(member.endpoint, member.node_id, sequence, passed, now)
         )
 
     def _look_up(self, then: Callable[[Core, Sequence[Endpoint], float], None]) -> None:
@@ -401,7 +401,7 @@ class Driver:
         log.debug("seeds looked up", local=str(self._known_as), seeds=[str(seed) for seed in seeds])
         self._turn(lambda core, now: then(core, seeds, now))
         if self._registration is not None and (ended := self._registration.ended):
-            self._turn(lambda core, now: core.ended(ended, now))
+            self._turn(lambda core, now: core.on_ended(ended, now))
         if (proofs := self._proofs) is not None:
             self._turn(lambda core, now: core.rule_out_rivals(proofs.is_only_cluster, now))
 
@@ -447,7 +447,7 @@ class Driver:
                 assert self._state_file is not None, "the node saves its state only when there is a file"
                 self._state_file.save(state)
             case Discover():
-                self._look_up(lambda core, seeds, now: core.discovered(seeds, now))
+                self._look_up(lambda core, seeds, now: core.on_discovered(seeds, now))
             case HealthCheckRequest(member, sequence):
                 assert self._checks is not None, "the node requests health checks only when one is configured"
                 self._checks.begin(member, sequence)

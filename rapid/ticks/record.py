@@ -6,7 +6,7 @@ import json
 from functools import lru_cache
 from typing import NamedTuple
 
-from rapid.overlay.agreed_values import GAPS, NAMES_LIMIT
+from rapid.overlay.agreed_values import ERA, NAMES_LIMIT
 from rapid.ticks.rules import SECOND, Ticks, read_rule
 from rapid.views.view import View
 
@@ -35,7 +35,7 @@ class Progress(NamedTuple):
     rule: str = ""
     job: str = ""
     era: str = ""
-    """The cluster and its last gap at the time of the write; see :func:`find_era`."""
+    """The cluster and its era at the time of the write; see :func:`find_era`."""
     since: int = 0
     """From when on this record accounts for every tick."""
     passed: int = 0
@@ -117,15 +117,15 @@ def find_missed(record: Progress, ticks: Ticks | None, until: int, reason: str) 
 
 def find_era(view: View) -> str:
     """Return a text that changes whenever another cluster may have run ticks (docs/ownership.md)."""
-    gaps = view.agreed_values.get(GAPS)
-    return f"{view.cluster_id}/{0 if gaps is None else gaps.revision}"
+    era = view.agreed_values.get(ERA)
+    return f"{view.cluster_id}/{0 if era is None else era.revision}"
 
 
 def may_be_outdated(record: Progress, view: View) -> bool:
     """Return whether another cluster may have started ticks that the record does not show."""
-    if view.agreed_values.get(GAPS) is None:
+    if view.agreed_values.get(ERA) is None:
         if len(view.agreed_values) >= NAMES_LIMIT:
-            return True  # a gap would have found no room
+            return True  # a new era would have found no room
         if not record.era:
             return False
     return record.era != find_era(view)

@@ -126,7 +126,7 @@ class BlockState(Generic[Key]):
             )
             lose(lost, self.ownership.loss)
             if self.offer is None:
-                self.ownership.renewed(view.cluster_id, view.version, inf, settled=True)
+                self.ownership.on_renewed(view.cluster_id, view.version, inf, settled=True)
         self._remember(table)
         self.view, self.token, self.table = view, view.token, table
         self.owned = {item_id(item): item for item in items}
@@ -181,7 +181,9 @@ class BlockState(Generic[Key]):
     def renew(self, event: LeaseRenewed) -> None:
         """Take a lease, on the library's thread: it counts at once, even while the block's loop is busy."""
         with self.lock:
-            self.ownership.renewed(str(event.cluster_id), event.version, event.until, settled=event.settled)
+            self.ownership.on_renewed(
+                str(event.cluster_id), event.version, event.until, settled=event.settled
+            )
             self._renewal = event
 
     @property

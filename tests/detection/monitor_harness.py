@@ -146,11 +146,11 @@ class Bench:
         self.probes.append((self.now, endpoint))
         subject = self.subjects[endpoint]
         if self.now >= subject.refuses_from:
-            self.time.after(subject.rtt, lambda: self.follow(self.monitor.refused(endpoint, self.now)))
+            self.time.after(subject.rtt, lambda: self.follow(self.monitor.on_refused(endpoint, self.now)))
         elif self.now < subject.silent_from:
             self.time.after(
                 subject.rtt,
-                lambda: self.follow(self.monitor.answered(endpoint, node_id, sequence, self.now)),
+                lambda: self.follow(self.monitor.on_answered(endpoint, node_id, sequence, self.now)),
             )
 
     def _check(self, edge: Edge) -> None:
@@ -160,7 +160,9 @@ class Bench:
         passes = subject.passes
         self.time.after(
             subject.takes,
-            lambda: self.follow(self.monitor.health_checked(endpoint, node_id, sequence, passes, self.now)),
+            lambda: self.follow(
+                self.monitor.on_health_checked(endpoint, node_id, sequence, passes, self.now)
+            ),
         )
 
 

@@ -52,7 +52,7 @@ def test_unanswered_probes_after_refusals_are_reported_as_silent() -> None:
     bench = Bench()
     bench.run(20.0)
     bench.subjects[bench.one].refuses_from = bench.now
-    bench.follow(bench.monitor.refused(bench.one, bench.now))
+    bench.follow(bench.monitor.on_refused(bench.one, bench.now))
     bench.run(0.15)
     bench.subjects[bench.one].refuses_from = inf
     bench.subjects[bench.one].silent_from = bench.now
@@ -98,7 +98,7 @@ def test_a_subject_replaced_by_another_process_is_reported_as_replaced() -> None
     edge = bench.edge(bench.one)
     while edge.phase == IDLE:
         bench.run(0.1)
-    bench.follow(bench.monitor.answered(bench.one, NodeId(b"z" * 16), edge.sequence, bench.now))
+    bench.follow(bench.monitor.on_answered(bench.one, NodeId(b"z" * 16), edge.sequence, bench.now))
     assert bench.one in bench.verdicts
     assert edge.reason is AlertReason.REPLACED, "whatever failed before"
 

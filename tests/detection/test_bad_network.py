@@ -89,8 +89,8 @@ def test_slow_first_answers_and_slow_health_checks_are_no_noise():
 
 def test_the_answer_of_another_process_is_no_noise():
     bench = with_silent_subject(settled())
-    bench.monitor.answered(bench.one, NodeId(b"another process "), 0, bench.now)
-    bench.monitor.answered(at(99), NodeId(b"another process "), 0, bench.now)
+    bench.monitor.on_answered(bench.one, NodeId(b"another process "), 0, bench.now)
+    bench.monitor.on_answered(at(99), NodeId(b"another process "), 0, bench.now)
     assert not bench.links.measure_noise(bench.now)
 
 
@@ -100,7 +100,7 @@ def test_noise_delays_the_report_of_a_silent_subject_and_not_of_an_unhealthy_one
     for endpoint in bench.subjects.keys() - {bench.one}:
         for _ in range(WINDOW):
             bench.links.record(endpoint, bench.now, answered=False)
-        bench.links.heard(endpoint, bench.now, resent=True)
+        bench.links.on_heard(endpoint, bench.now, resent=True)
         bench.subjects[endpoint].rtt = RESEND + 0.01 * (fault == "silent")
     bench.monitor.configure(bench.configuration, at(0), bench.now)  # another view keeps what was measured
     if fault == "silent":
@@ -117,7 +117,7 @@ def test_a_failed_health_check_is_no_missed_probe():
     bench.links.distrust(bench.one)
     for endpoint in bench.subjects.keys() - {bench.one}:
         bench.links.record(endpoint, bench.now, answered=False)
-        bench.links.heard(endpoint, bench.now + 1, resent=True)
+        bench.links.on_heard(endpoint, bench.now + 1, resent=True)
     assert bench.links.excuses(bench.one, bench.now + 1)
 
 

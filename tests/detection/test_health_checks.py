@@ -79,7 +79,7 @@ def test_a_refusal_counts_before_the_health_check_has_ended() -> None:
     bench.run(20.0)
     bench.subjects[bench.one].refuses_from = bench.now
     bench.subjects[bench.one].takes = 0.5
-    bench.follow(bench.monitor.refused(bench.one, bench.now))
+    bench.follow(bench.monitor.on_refused(bench.one, bench.now))
     assert bench.until_verdict(bench.one) < 0.5
 
 
@@ -91,10 +91,10 @@ def test_a_health_check_of_an_earlier_probe_or_process_is_ignored() -> None:
         bench.run(0.01)
     _, endpoint, sequence = bench.checks[0]
     node_id = bench.edge(endpoint).subject.node_id
-    bench.follow(bench.monitor.health_checked(endpoint, node_id, sequence - 1, False, bench.now))
-    bench.follow(bench.monitor.health_checked(endpoint, NodeId(b"z" * 16), sequence, False, bench.now))
+    bench.follow(bench.monitor.on_health_checked(endpoint, node_id, sequence - 1, False, bench.now))
+    bench.follow(bench.monitor.on_health_checked(endpoint, NodeId(b"z" * 16), sequence, False, bench.now))
     bench.run(10.0)
-    bench.follow(bench.monitor.health_checked(endpoint, node_id, sequence, False, bench.now))
+    bench.follow(bench.monitor.on_health_checked(endpoint, node_id, sequence, False, bench.now))
     bench.run(10.0)
     assert bench.verdicts == {}
 
@@ -110,10 +110,12 @@ def test_a_probe_has_an_outcome_once_both_ack_and_health_check_are_in(order: tup
     outcomes = []
     for said in order:
         if said == "ack":
-            bench.follow(bench.monitor.answered(bench.one, edge.subject.node_id, edge.sequence, bench.now))
+            bench.follow(bench.monitor.on_answered(bench.one, edge.subject.node_id, edge.sequence, bench.now))
         else:
             bench.follow(
-                bench.monitor.health_checked(bench.one, edge.subject.node_id, edge.sequence, True, bench.now)
+                bench.monitor.on_health_checked(
+                    bench.one, edge.subject.node_id, edge.sequence, True, bench.now
+                )
             )
         outcomes.append(edge.outcomes)
     assert outcomes == [0, 1]

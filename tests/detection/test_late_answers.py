@@ -22,7 +22,7 @@ def answer_late(bench, slow, delay, seconds):
                 probed.append(edge.sent_at)
                 on_the_way.append((edge.sent_at + delay, endpoint, edge.subject.node_id, edge.sequence))
         while on_the_way and on_the_way[0][0] <= bench.now:
-            bench.monitor.answered(*on_the_way.pop(0)[1:], bench.now)
+            bench.monitor.on_answered(*on_the_way.pop(0)[1:], bench.now)
     return probed
 
 

@@ -37,13 +37,13 @@ def miss(links, subjects, times, *, at=0.0, answer_at=None):
         for _ in range(times):
             links.record(subject, at, answered=False)
         if answer_at is not None:
-            links.heard(subject, answer_at, resent=False)
+            links.on_heard(subject, answer_at, resent=False)
 
 
 def answer(links, subjects, times=1, *, at=1.0, late=False):
     for subject in subjects:
         for _ in range(times):
-            links.heard(subject, at, resent=late)
+            links.on_heard(subject, at, resent=late)
             links.record(subject, at, answered=True, late=late)
 
 
@@ -127,13 +127,13 @@ def test_a_long_silence_a_failed_health_check_and_refusals_count_in_any_noise(fa
     miss(links, OTHERS, 10, answer_at=10.0)
     miss(links, [ONE], 1)
     for _ in range(REFUSALS - 1):
-        links.refused(ONE)
+        links.on_refused(ONE)
     now = PATIENCE - 0.1
     assert (is_worse(links, ONE, now), links.excuses(ONE, now, 5.0)) == (False, True)
     if fault == "unhealthy":
         links.record(ONE, 2.0, answered=True, healthy=False)
     elif fault == "refusing":
-        links.refused(ONE)
+        links.on_refused(ONE)
     else:
         now = PATIENCE
     assert (is_worse(links, ONE, now), links.excuses(ONE, now, 5.0)) == (True, False)
@@ -145,12 +145,12 @@ def test_any_answer_ends_a_silence_and_a_series_of_refusals(answers):
     miss(links, OTHERS, 10, answer_at=10.0)
     miss(links, [ONE], 1)
     for _ in range(REFUSALS):
-        links.refused(ONE)
+        links.on_refused(ONE)
     if answers == "late":
-        links.heard(ONE, 1.0, resent=False)
+        links.on_heard(ONE, 1.0, resent=False)
     else:
         links.record(ONE, 1.0, answered=True)
-    links.refused(ONE)
+    links.on_refused(ONE)
     assert not is_worse(links, ONE, WINDOW + 1.0)
 
 
@@ -211,7 +211,7 @@ def test_the_network_is_degraded_when_most_answer_late_repeatedly_and_until_the_
     links = watched()
     for now, degraded in ((1.0, False), (1.5, False), (3.0, True)):
         for subject in OTHERS[:5]:
-            links.heard(subject, now, resent=True)
+            links.on_heard(subject, now, resent=True)
         assert links.is_degraded(now) is degraded
     assert [links.is_degraded(now) for now in (MEMORY + 2.9, MEMORY + 3.0)] == [True, False]
 
@@ -232,7 +232,7 @@ def test_what_is_no_degraded_network(late, times, now):
     links.watch((), OTHERS)
     for at in times:
         for subject in OTHERS[:late]:
-            links.heard(subject, at, resent=True)
+            links.on_heard(subject, at, resent=True)
     assert not links.is_degraded(now)
 
 
@@ -286,17 +286,17 @@ def test_the_trouble_of_a_subject_is_no_noise_that_excuses_it():
 def test_an_answer_begins_the_count_of_refusals_at_zero(is_heard):
     links = watched()
     miss(links, OTHERS, 2, answer_at=1.0)
-    links.heard(ONE, 1.0, resent=False) if is_heard else links.record(ONE, 1.0, answered=True)
+    links.on_heard(ONE, 1.0, resent=False) if is_heard else links.record(ONE, 1.0, answered=True)
     for _ in range(REFUSALS):
         assert not is_worse(links, ONE, 2.0)
-        links.refused(ONE)
+        links.on_refused(ONE)
     assert is_worse(links, ONE, 2.0)
 
 
 @pytest.mark.parametrize("is_refused", [False, True])
 def test_a_subject_recovers_only_by_the_answers_after_its_failure(is_refused):
     links = watched()
-    links.refused(ONE) if is_refused else miss(links, [ONE], 1)
+    links.on_refused(ONE) if is_refused else miss(links, [ONE], 1)
     for _ in range(RECOVERED_AFTER):
         assert is_worse(links, ONE, 2.0)
         answer(links, [ONE])
@@ -352,7 +352,7 @@ def test_trouble_that_rises_by_degrees_sets_no_group_apart():
 def after_outage(seconds, interval=1.0):
     links = watched(1, interval)
     miss(links, [ONE, OTHERS[0]], 1, at=100.0 - seconds)
-    links.heard(OTHERS[0], 100.0, resent=False)
+    links.on_heard(OTHERS[0], 100.0, resent=False)
     return links
 
 

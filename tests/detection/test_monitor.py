@@ -118,7 +118,7 @@ def test_a_stopped_monitor_probes_nobody() -> None:
     assert (bench.monitor.edges, bench.monitor.due) == ({}, inf)
     assert not bench.monitor.wake(bench.now + 10.0)
     assert not bench.monitor.faulty(bench.now)
-    assert not bench.monitor.refused(bench.one, bench.now)
+    assert not bench.monitor.on_refused(bench.one, bench.now)
     assert (len(bench.probes), bench.verdicts) == (sent, {})
 
 
@@ -218,7 +218,7 @@ def test_a_member_that_lags_waits_longer_for_answers() -> None:
     bench.run(20.0)
     bench.subjects[bench.one].rtt = 0.9  # and the probe's timeout is 0.6
     for _ in range(300):
-        bench.lag.called(bench.now - 0.1, bench.now)
+        bench.lag.on_called(bench.now - 0.1, bench.now)
         bench.run(0.1)
     assert bench.verdicts == {}
     bench.run(20.0)
@@ -232,7 +232,7 @@ def test_a_member_that_lags_probes_the_healthy_less_often(lag: float, interval: 
 
     def run(seconds: float) -> None:
         for _ in range(round(100 * seconds)):
-            bench.lag.called(bench.now - lag, bench.now)
+            bench.lag.on_called(bench.now - lag, bench.now)
             bench.run(0.01)
 
     run(20.0)
@@ -271,7 +271,7 @@ def test_a_view_change_defers_no_first_probe_and_none_of_a_refusing_subject() ->
     assert [int(at) for at in bench.sent(bench.one)] == [0, 2]
     bench.run(20.0)
     bench.subjects[bench.one].refuses_from = bench.now
-    bench.follow(bench.monitor.refused(bench.one, bench.now))
+    bench.follow(bench.monitor.on_refused(bench.one, bench.now))
     assert bench.until_verdict(bench.one) == pytest.approx(0.3, abs=0.05)
 
 
@@ -293,7 +293,7 @@ def test_a_busy_member_lets_the_removal_of_a_failed_one_spread_before_it_probes_
 ) -> None:
     bench = Bench(size=30)
     bench.run(20.0)
-    bench.lag.called(bench.now - lag, bench.now)
+    bench.lag.on_called(bench.now - lag, bench.now)
     stay = [member(number) for number in range(30) if at(number) != bench.one]
     before, since = set(bench.subjects), bench.now
     smaller = Configuration.of(bench.configuration.cluster_id, 2, stay, LAN.k)
@@ -359,9 +359,9 @@ def test_an_answer_of_another_process_at_the_address_is_a_verdict_at_once() -> N
         bench.subjects[bench.one].rtt = 0.01
         bench.run(0.005)
     sequence = bench.edge(bench.one).sequence
-    bench.follow(bench.monitor.answered(bench.one, NodeId(b"z" * 16), sequence - 1, bench.now))
+    bench.follow(bench.monitor.on_answered(bench.one, NodeId(b"z" * 16), sequence - 1, bench.now))
     assert bench.verdicts == {}  # that ack is for some earlier probe, of an earlier process maybe
-    bench.follow(bench.monitor.answered(bench.one, NodeId(b"z" * 16), sequence, bench.now))
+    bench.follow(bench.monitor.on_answered(bench.one, NodeId(b"z" * 16), sequence, bench.now))
     assert bench.verdicts == {bench.one: bench.now}
 
 

@@ -24,7 +24,7 @@ def test_a_refusing_subject_is_faulty_after_as_many_probes_as_a_silent_one(
     bench.subjects[bench.one].refuses_from = bench.now
     began = bench.now
     # as when the connection is reset by the process's end
-    bench.follow(bench.monitor.refused(bench.one, bench.now))
+    bench.follow(bench.monitor.on_refused(bench.one, bench.now))
     took = bench.until_verdict(bench.one)
     refusals = bench.sent(bench.one, since=began)
     assert len(refusals) in (4, 5)
@@ -52,7 +52,7 @@ def test_a_subject_that_answers_between_refusals_is_not_faulty(
     for _ in range(20):
         began = bench.now
         subject.refuses_from = began
-        bench.follow(bench.monitor.refused(bench.one, bench.now))
+        bench.follow(bench.monitor.on_refused(bench.one, bench.now))
         while len(bench.sent(bench.one, since=began)) < 2:
             bench.run(0.01)
         subject.refuses_from = inf
@@ -79,7 +79,7 @@ def test_a_refusal_of_a_repeated_probe_counts_like_any_other(
         bench.run(0.01)
     bench.subjects[bench.one].refuses_from = bench.now
     recorded = bench.edge(bench.one).outcomes
-    bench.follow(bench.monitor.refused(bench.one, bench.now))
+    bench.follow(bench.monitor.on_refused(bench.one, bench.now))
     refused_at = bench.now
     assert bench.edge(bench.one).outcomes == recorded + 1
     # its retry interval is over, so the next probe leaves at once; its timeout means nothing any more
@@ -114,7 +114,7 @@ def test_a_faulty_subject_is_probed_at_the_ordinary_interval() -> None:
     for _ in range(100):
         bench.run(0.1)
         # other messages to it are refused, too
-        bench.follow(bench.monitor.refused(bench.one, bench.now))
+        bench.follow(bench.monitor.on_refused(bench.one, bench.now))
     assert len(bench.sent(bench.one, since=decided + 0.2)) <= 11
     for other in bench.subjects:
         assert len(bench.sent(other, since=decided + 0.2)) <= 11
@@ -124,7 +124,7 @@ def test_a_subject_that_is_silent_after_a_refusal_is_probed_at_the_ordinary_inte
     bench = Bench(make_failure_detector=ConsecutiveDetector(20))
     bench.run(5.0)
     bench.subjects[bench.one].refuses_from = bench.now
-    bench.follow(bench.monitor.refused(bench.one, bench.now))
+    bench.follow(bench.monitor.on_refused(bench.one, bench.now))
     bench.run(0.25)
     bench.subjects[bench.one].refuses_from = inf
     bench.subjects[bench.one].silent_from = bench.now
@@ -152,7 +152,7 @@ def test_a_refusal_brings_no_probe_of_other_subjects_forward() -> None:
     others = [endpoint for endpoint in bench.subjects if endpoint != bench.one]
     due = {other: bench.edge(other).at for other in others}
     bench.subjects[bench.one].refuses_from = bench.now
-    bench.follow(bench.monitor.refused(bench.one, bench.now))
+    bench.follow(bench.monitor.on_refused(bench.one, bench.now))
     assert {other: bench.edge(other).at for other in others} == due
 
 
@@ -175,7 +175,7 @@ def test_a_refusal_by_a_healthy_subject_defers_the_other_probes_of_the_next_inte
     bench.run(edge.at + 0.1 - bench.now)
     due = edge.at
     bench.run(due - before - bench.now)
-    bench.monitor.refused(bench.one, bench.now)
+    bench.monitor.on_refused(bench.one, bench.now)
     bench.run(before + 1.5)
     assert edge.sent_at == pytest.approx(due + delay)
 
@@ -204,6 +204,6 @@ def test_a_subject_that_has_provably_ended_is_faulty_once_and_without_a_probe() 
     bench = Bench()
     bench.run(5.0)
     edge = bench.edge(bench.one)
-    [step] = bench.monitor.ended({edge.subject.node_id})
+    [step] = bench.monitor.on_ended({edge.subject.node_id})
     assert (step.edge, edge.faulty, edge.reason) == (edge, True, AlertReason.REFUSED)
-    assert not bench.monitor.ended({edge.subject.node_id})
+    assert not bench.monitor.on_ended({edge.subject.node_id})

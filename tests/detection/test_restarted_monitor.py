@@ -48,7 +48,7 @@ def test_refusals_count_from_the_end_of_that_time_on() -> None:
     bench.subjects[bench.one].silent_from = 0.0
     bench.monitor.await_restarts(0.0)
     bench.run(bench.settings.quorum_timeout)
-    bench.monitor.refused(bench.one, bench.now)
+    bench.monitor.on_refused(bench.one, bench.now)
     assert bench.edge(bench.one).outcomes == 1
 
 
@@ -66,6 +66,6 @@ def test_a_subject_that_has_resumed_is_not_judged_by_the_misses_of_its_predecess
 
 def test_only_a_subject_that_has_not_ended_can_resume() -> None:
     bench = Bench()
-    bench.monitor.ended({bench.edge(bench.one).subject.node_id})
+    bench.monitor.on_ended({bench.edge(bench.one).subject.node_id})
     assert not bench.monitor.resumed(bench.one, bench.now)
     assert not bench.monitor.resumed(Endpoint("10.9.9.9", 1), bench.now)

@@ -25,23 +25,23 @@ def wake(bench: Bench) -> None:
 
 def hear_an_ack(bench: Bench) -> None:
     edge = bench.edge(bench.one)
-    bench.follow(bench.monitor.answered(bench.one, edge.subject.node_id, edge.sequence, bench.now))
+    bench.follow(bench.monitor.on_answered(bench.one, edge.subject.node_id, edge.sequence, bench.now))
 
 
 def hear_of_another_process(bench: Bench) -> None:
     bench.follow(
-        bench.monitor.answered(bench.one, NodeId(b"z" * 16), bench.edge(bench.one).sequence, bench.now)
+        bench.monitor.on_answered(bench.one, NodeId(b"z" * 16), bench.edge(bench.one).sequence, bench.now)
     )
 
 
 def hear_a_refusal(bench: Bench) -> None:
-    bench.follow(bench.monitor.refused(bench.one, bench.now))
+    bench.follow(bench.monitor.on_refused(bench.one, bench.now))
 
 
 def hear_a_failed_check(bench: Bench) -> None:
     edge = bench.edge(bench.one)
     bench.follow(
-        bench.monitor.health_checked(bench.one, edge.subject.node_id, edge.sequence, False, bench.now)
+        bench.monitor.on_health_checked(bench.one, edge.subject.node_id, edge.sequence, False, bench.now)
     )
 
 

@@ -12,8 +12,8 @@ from rapid.detection.timer_lag import ACCURACY, HALF_LIFE, TimerLag
 
 def test_the_worst_delay_counts_and_fades() -> None:
     lag = TimerLag(0.6)
-    lag.called(9.8, 10.0)
-    lag.called(10.0, 10.1)
+    lag.on_called(9.8, 10.0)
+    lag.on_called(10.0, 10.1)
     assert lag.at(10.0) == pytest.approx(0.2)
     assert lag.at(10.0 + HALF_LIFE) == pytest.approx(0.1)
     assert lag.at(10.0 + 10 * HALF_LIFE) == 0.0
@@ -21,25 +21,25 @@ def test_the_worst_delay_counts_and_fades() -> None:
 
 def test_a_longer_delay_counts_as_the_limit() -> None:
     lag = TimerLag(0.6)
-    lag.called(0.0, 5.0)
+    lag.on_called(0.0, 5.0)
     assert lag.at(5.0) == 0.6
 
 
 def test_the_ordinary_inaccuracy_of_timers_does_not_count_as_lag() -> None:
     lag = TimerLag(0.6)
-    lag.called(1.0, 1.0 + ACCURACY / 2)
+    lag.on_called(1.0, 1.0 + ACCURACY / 2)
     assert lag.at(1.0 + ACCURACY / 2) == 0.0
 
 
 def test_a_delay_of_the_accuracy_does_not_count_as_lag() -> None:
     lag = TimerLag(0.6)
-    lag.called(0.0, ACCURACY)
+    lag.on_called(0.0, ACCURACY)
     assert lag.at(ACCURACY) == 0.0
 
 
 def test_the_least_lag_is_the_accuracy_of_timers() -> None:
     lag = TimerLag(0.6)
-    lag.called(-2 * ACCURACY, 0.0)
+    lag.on_called(-2 * ACCURACY, 0.0)
     assert lag.at(HALF_LIFE) == ACCURACY
 
 
@@ -48,7 +48,7 @@ def test_a_delay_counts_half_after_its_half_life(
 ) -> None:
     monkeypatch.setattr(timer_lag, "HALF_LIFE", 4.0)
     lag = TimerLag(0.6)
-    lag.called(-0.2, 0.0)
+    lag.on_called(-0.2, 0.0)
     assert lag.at(4.0) == pytest.approx(0.1)
 
 
@@ -58,7 +58,7 @@ def test_the_lag_is_the_largest_of_all_fading_delays(calls: list[tuple[float, fl
     for late, pause in calls:
         due = now
         now += late
-        lag.called(due, now)
+        lag.on_called(due, now)
         if now - due > ACCURACY:
             delays.append((now, min(now - due, 0.6)))
         now += pause

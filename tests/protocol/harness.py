@@ -66,7 +66,7 @@ class Net:
         node = self.nodes.get(to)
         if node is None:
             if (sender := self.nodes.get(source)) is not None:
-                sender.send_failed(to, self.now, refused=True)
+                sender.on_send_failed(to, self.now, refused=True)
                 self.settle(sender)
             return
         self.trace.append(f"{self.now:.6f} {source} {to} {message}")
@@ -113,13 +113,13 @@ class Net:
     def _look_up(self, node: Node) -> None:
         """Tell a member that its seeds have not moved. A joiner goes on with those that it has."""
         if node.configuration is not None and self.nodes.get(node.member.endpoint) is node:
-            node.discovered(node._context.seeds, self.now)
+            node.on_discovered(node._context.seeds, self.now)
             self.settle(node)
 
     def _check(self, node: Node, check: HealthCheckRequest) -> None:
         endpoint, node_id = check.member.endpoint, check.member.node_id
         if self.nodes.get(node.member.endpoint) is node:
-            node.health_checked(endpoint, node_id, check.sequence, endpoint not in self.sick, self.now)
+            node.on_health_checked(endpoint, node_id, check.sequence, endpoint not in self.sick, self.now)
             self.settle(node)
 
     def _wake(self, node: Node) -> None:

@@ -101,7 +101,7 @@ class JoinerHarness:
     def _drain(self) -> None:
         for output in self._outbox.drain():
             if isinstance(output, Discover):
-                self.joining.discovered(self.looked_up)
+                self.joining.on_discovered(self.looked_up)
             elif isinstance(output, Send):
                 self.sent.append((self.now, output.to, output.message))
                 if isinstance(output.message, JoinRequest):
@@ -112,7 +112,7 @@ class JoinerHarness:
         if to in self.refusing:
             self.time.after(RTT, lambda: self.joining.unreachable(to, self.now))
         elif (answer := self.seeds.get(to)) is not None and (reply := answer(request)) is not None:
-            self.time.after(RTT, lambda: self.follow(self.joining.replied(reply, self.now)))
+            self.time.after(RTT, lambda: self.follow(self.joining.on_replied(reply, self.now)))
 
 
 def saying(

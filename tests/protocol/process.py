@@ -56,7 +56,7 @@ class Process:
                     self.node.receive(ProbeAck(output.to, probe.target, probe.sequence, *position), due)
                 elif isinstance(output, HealthCheckRequest):
                     endpoint, node_id = output.member.endpoint, output.member.node_id
-                    self.node.health_checked(endpoint, node_id, output.sequence, healthy, due)
+                    self.node.on_health_checked(endpoint, node_id, output.sequence, healthy, due)
 
     @property
     def reported(self) -> list[Endpoint]:
@@ -78,7 +78,7 @@ def member_of(size: int, me: int = 0, **options: Any) -> Process:
     """A member of a view with others, none of which answers. It goes on with the state of an earlier one."""
     process = Process(me, **options)
     process.node.restore(state_of(size, me, process.node.settings), 0.0)
-    process.node.discovered([at(1)], 0.0)
+    process.node.on_discovered([at(1)], 0.0)
     return process
 
 

@@ -274,7 +274,7 @@ def test_former_members_are_remembered_and_bounded() -> None:
     for number in range(0, 3 * PAST_LIMIT, 1000):
         before = Configuration.of(NEW, 1, [named(n) for n in range(number, number + 1000)], 1)
         after = Configuration.of(NEW, 2, [named(number)], 1)
-        known.installed(before, after)
+        known.on_installed(before, after)
     assert len(known._past) == PAST_LIMIT
     assert known.include(named(3 * PAST_LIMIT - 1).endpoint, None, ())
     assert not known.include(named(1).endpoint, None, ())

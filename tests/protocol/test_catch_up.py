@@ -107,7 +107,7 @@ def test_cuts_that_exceed_one_answer_are_requested_in_turn(monkeypatch: pytest.M
     for number in range(10):
         cut = joins(100 + number)
         after = follower.mine.apply(cut)
-        follower.catch_up.installed(follower.mine, cut)
+        follower.catch_up.on_installed(follower.mine, cut)
         follower.mine = after
     version, answers = 7, []
     while version < follower.mine.version:
@@ -125,7 +125,7 @@ def test_a_single_cut_is_sent_however_large_it_is() -> None:
     follower = Follower()
     cut = Cut.of((), [named(n, role="x" * 16_000) for n in range(100, 2300)])
     assert memory_size.of_cut(cut) > catch_up.CUTS_ROOM
-    follower.catch_up.installed(follower.mine, cut)
+    follower.catch_up.on_installed(follower.mine, cut)
     after = follower.mine.apply(cut)
     follower.catch_up.answer(ConfigurationRequest(at(1), CLUSTER, 7, named(0).node_id), after, None, 0.0)
     [sent] = follower.outbox.drain()
@@ -181,7 +181,7 @@ def test_an_answer_is_accepted_only_for_a_while_after_the_request() -> None:
     follower = Follower()
     assert not follower.catch_up.asked_lately(named(1).endpoint, 0.0)
     assert follower.asked(named(1).endpoint, 0.0)
-    follower.catch_up.installed(None, None)
+    follower.catch_up.on_installed(None, None)
     assert follower.catch_up.asked_lately(named(1).endpoint, 29.0), "it may be large"
     assert not follower.catch_up.asked_lately(named(1).endpoint, 30.0)
     for number in range(1000):
@@ -191,7 +191,7 @@ def test_an_answer_is_accepted_only_for_a_while_after_the_request() -> None:
 
 def test_a_member_that_missed_too_many_views_is_sent_a_snapshot() -> None:
     follower = Follower(view_history=1)
-    follower.catch_up.installed(None, None)
+    follower.catch_up.on_installed(None, None)
     request = ConfigurationRequest(at(1), CLUSTER, 3, named(0).node_id)
     follower.catch_up.answer(request, follower.mine, None, 0.0)
     [sent] = follower.outbox.drain()
@@ -219,7 +219,7 @@ def test_a_request_says_what_this_member_has() -> None:
 def test_an_answer_has_the_missed_cuts_and_takes_the_way_of_the_request() -> None:
     follower = Follower()
     cut = joins(100)
-    follower.catch_up.installed(follower.mine, cut)
+    follower.catch_up.on_installed(follower.mine, cut)
     after = follower.mine.apply(cut)
     missed = Cuts(named(0).endpoint, CLUSTER, 7, (cut,))
     follower.catch_up.answer(request(7), after, None, 0.0)
@@ -255,7 +255,7 @@ def test_a_wrong_request_is_rejected(wrong: ConfigurationRequest, reason: str) -
 def test_a_member_of_the_former_cluster_is_told_what_was_decided_there() -> None:
     follower = Follower()
     cut, late = joins(100), future(7)
-    follower.catch_up.installed(follower.mine, cut)
+    follower.catch_up.on_installed(follower.mine, cut)
     follower.catch_up.remind(late)
     assert follower.outbox.drain() == [], "this process has not moved yet"
     follower.catch_up.moves(CLUSTER)
@@ -270,7 +270,7 @@ def test_a_member_of_the_former_cluster_is_told_what_was_decided_there() -> None
 
 def test_the_cuts_of_the_former_cluster_are_none_of_the_present_one() -> None:
     follower = Follower()
-    follower.catch_up.installed(follower.mine, joins(100))
+    follower.catch_up.on_installed(follower.mine, joins(100))
     follower.catch_up.moves(OTHER)
     follower.catch_up.answer(request(7), follower.mine.apply(joins(100)), None, 0.0)
     [sent] = follower.outbox.drain()
@@ -293,9 +293,9 @@ def test_only_the_latest_cuts_are_kept(moves: bool) -> None:
     for number in range(3):
         before, cut = follower.mine, joins(100 + number)
         follower.mine = before.apply(cut)
-        follower.catch_up.installed(before, cut)
+        follower.catch_up.on_installed(before, cut)
     assert [answered(have) for have in (7, 8, 9)] == [Snapshot, Cuts, Cuts]
-    follower.catch_up.installed(follower.mine, None)
+    follower.catch_up.on_installed(follower.mine, None)
     assert answered(9) is Snapshot, "it has skipped versions itself"
 
 
@@ -333,6 +333,6 @@ def test_a_member_requests_nothing_while_it_applies_a_cut() -> None:
     follower.catch_up.is_applying = True
     assert not follower.asked(named(1).endpoint, 0.0)
     follower.catch_up.missed = Cuts(named(1).endpoint, CLUSTER, 7, ())
-    follower.catch_up.installed(None, None)
+    follower.catch_up.on_installed(None, None)
     assert follower.asked(named(1).endpoint, 0.0)
     assert follower.catch_up.missed is None, "a snapshot ends the missed cuts"

@@ -104,7 +104,7 @@ def test_the_member_that_has_been_gone_longest_is_forgotten(monkeypatch: pytest.
     monkeypatch.setattr("rapid.protocol.known_peers.PAST_LIMIT", 2)
     peers = KnownPeers()
     for gone in (1, 2, 1, 3):
-        peers.installed(FIVE, FIVE.apply(removal(FIVE, gone)))
+        peers.on_installed(FIVE, FIVE.apply(removal(FIVE, gone)))
     assert [number for number in range(5) if peers.include(at(number), None, ())] == [1, 3]
 
 

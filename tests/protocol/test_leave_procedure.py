@@ -72,25 +72,25 @@ def test_without_agreement_the_procedure_ends_at_the_timeout() -> None:
     leaver = Leaver()
     assert leaver.departure.due == 100.0 + LAN.leave_timeout
     assert not leaver.departure.agreed
-    assert not leaver.departure.heard(8)
+    assert not leaver.departure.on_heard(8)
     assert leaver.departure.due == 100.0 + LAN.leave_timeout
 
 
 def test_after_the_decision_the_leaver_waits_two_probe_intervals_for_another_to_know() -> None:
     leaver = Leaver()
-    leaver.departure.decided(WITHOUT_ME, 101.0)
+    leaver.departure.on_decided(WITHOUT_ME, 101.0)
     assert leaver.departure.agreed
     assert leaver.departure.due == 101.0 + 2 * LAN.probe_interval
     late = Leaver()
-    late.departure.decided(WITHOUT_ME, 104.0)
+    late.departure.on_decided(WITHOUT_ME, 104.0)
     assert late.departure.due == 100.0 + LAN.leave_timeout, "and no longer than the timeout"
 
 
 def test_a_member_at_a_version_without_the_leaver_knows_of_the_decision() -> None:
     leaver = Leaver()
-    leaver.departure.decided(WITHOUT_ME, 101.0)
-    assert not leaver.departure.heard(7)
+    leaver.departure.on_decided(WITHOUT_ME, 101.0)
+    assert not leaver.departure.on_heard(7)
     assert leaver.departure.due < inf
-    assert leaver.departure.heard(8)
+    assert leaver.departure.on_heard(8)
     assert leaver.departure.due == inf
-    assert leaver.departure.heard(9)
+    assert leaver.departure.on_heard(9)

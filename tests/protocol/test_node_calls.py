@@ -139,7 +139,7 @@ def test_seeds_that_were_looked_up_again_replace_the_former_ones() -> None:
     process = Process(3)
     process.node.join([at(1)], 0.0)
     process.run(0.5)
-    process.node.discovered([at(2), at(2)], 0.5)
+    process.node.on_discovered([at(2), at(2)], 0.5)
     process.run(3.0)
     process.outputs.clear()
     process.run(6.0)
@@ -368,12 +368,12 @@ def test_an_answer_is_accepted_for_a_while_after_the_question() -> None:
 
 
 CALLS: dict[str, Callable[[Node, float], None]] = {
-    "discovered": lambda node, now: node.discovered([at(1)], now),
+    "discovered": lambda node, now: node.on_discovered([at(1)], now),
     "force_new_cluster": lambda node, now: node.force_new_cluster(now),
-    "health_checked": lambda node, now: node.health_checked(at(1), OTHER, 5, True, now),
+    "health_checked": lambda node, now: node.on_health_checked(at(1), OTHER, 5, True, now),
     "leave": lambda node, now: node.leave(now),
     "release": lambda node, now: node.release(ClusterId(b"c" * 16), 7, now),
-    "send_failed": lambda node, now: node.send_failed(at(1), now, refused=False),
+    "send_failed": lambda node, now: node.on_send_failed(at(1), now, refused=False),
     "update": lambda node, now: node.update(now, metadata={"role": "cache"}),
     "use_lease": lambda node, now: node.use_lease(True, now),
     "wake": lambda node, now: node.wake(now),
@@ -437,7 +437,7 @@ def test_a_refused_connection_shows_that_a_member_has_ended_and_a_failed_one_doe
         process.run_answered(15.0)
         for attempt in range(10):
             now = 15.0 + attempt / 10
-            process.node.send_failed(at(1), now, refused=refused)
+            process.node.on_send_failed(at(1), now, refused=refused)
             process.run(now)
         assert (process.reported == [at(1)]) is refused
 
@@ -455,7 +455,7 @@ def test_a_joiner_asks_the_next_seed_when_one_cannot_be_reached() -> None:
     process = Process(3)
     process.node.join([at(1), at(2)], 0.0)
     [(first, _)] = process.sent(JoinRequest)
-    process.node.send_failed(first, 0.01, refused=False)
+    process.node.on_send_failed(first, 0.01, refused=False)
     process.run(0.01)
     assert sorted(to for to, _ in process.sent(JoinRequest)) == [at(1), at(2)]
 
@@ -574,7 +574,7 @@ def test_a_member_reports_the_subjects_that_have_provably_ended() -> None:
     subject = view(process.node).subjects(at(0))[0]
     ended = view(process.node).member(subject).node_id
     process.run_answered(5.0)
-    process.node.ended({ended: True}, 5.0)
+    process.node.on_ended({ended: True}, 5.0)
     process.run_answered(5.6)
     assert process.reported == [subject]
     assert process.node._context.lease.has_stopped == {ended: True}

@@ -35,9 +35,9 @@ def test_an_observer_differs_unless_it_cannot_say_or_only_sends(me, own, peer, d
         Configuration.of(ClusterId(bytes(16)), 1, [me, peer], 10),
         ObserverChecks(me.endpoint, own=own),
     )
-    checks.probed(peer.endpoint, mine, checks=not own)
+    checks.on_probed(peer.endpoint, mine, checks=not own)
     assert (checks.list_differing(mine), checks.is_checked) == ((peer.endpoint,) * differs, not own)
-    checks.probed(peer.endpoint, mine, checks=own)
+    checks.on_probed(peer.endpoint, mine, checks=own)
     assert (checks.list_differing(mine), checks.is_checked) == ((), True)
 
 
@@ -45,11 +45,11 @@ def test_an_applicant_passes_until_a_check_fails_or_times_out():
     context, applicant, asked = Context(member(1).endpoint, Random(0), NodeOptions()), member(2), []
     context.request_health_check = lambda member, sequence: asked.append(member)
     examiner, timeout = Reexamination(context), context.settings.probe_timeout
-    examiner.health_checked(applicant.endpoint, applicant.node_id, True)  # nobody has asked
+    examiner.on_health_checked(applicant.endpoint, applicant.node_id, True)  # nobody has asked
     assert [examiner.examine(applicant, 0.0) for _ in range(2)] == [False, False]
     assert asked == [applicant]
     for passed in (True, False, True):
-        examiner.health_checked(applicant.endpoint, applicant.node_id, passed)
+        examiner.on_health_checked(applicant.endpoint, applicant.node_id, passed)
         assert examiner.examine(applicant, 0.0) is passed
     assert examiner.examine(applicant, timeout / 2)
     assert not examiner.examine(applicant, timeout)

@@ -91,7 +91,7 @@ def test_an_evicted_voter_keeps_its_cluster_and_founds_no_other(rejoin):
     old_id = process.node.node_id
     decide(process, removal(view(process.node), 0), 0.0)
     successor = restarted(process)
-    successor.node.discovered([at(0), at(1)], 0.0)
+    successor.node.on_discovered([at(0), at(1)], 0.0)
     assert successor.node.node_id != old_id
     request = JoinRequest(at(1), OTHER, 1, LAN.k, LAN.h, LAN.l, candidate=True)
     for now in range(10, 100, 10):

@@ -15,8 +15,8 @@ def test_an_evicted_process_checks_its_link_to_a_former_member_that_probes_it_an
     context = context_of()
     check = RejoinCheck(context, (), 0.0, 0.5)
     state = Rejoining(check, (at(1),), JoinTimer(LAN, 0.0, rejoining=True))
-    state.probed(at(9))
-    state.probed(at(9))
+    state.on_probed(at(9))
+    state.on_probed(at(9))
     check.wake(state.due)
     assert [output.to for output in context.outbox.drain() if isinstance(output, Send)] == [at(9)]
     assert state.last_members == (at(1), at(9))

@@ -42,7 +42,7 @@ def test_an_unhealthy_member_stays_out_until_it_is_repaired(check):
 
 
 def test_planted_a_member_that_ignores_its_observers_is_readmitted(monkeypatch):
-    monkeypatch.setattr(RejoinCheck, "examined", lambda *_: None)
+    monkeypatch.setattr(RejoinCheck, "on_examined", lambda *_: None)
     assert VirtualNetwork(seed=0).run(count_returns) > 0
 
 
@@ -67,12 +67,12 @@ def test_one_faulty_observer_keeps_nobody_out(objectors, returns):
     context = Context(me, rng := Random(0), NodeOptions())
     members = [Member(other, NodeId.draw(rng)) for other in others]
     context.install(Configuration.of(ClusterId(bytes(16)), 2, members, context.settings.k))
-    context.observer_checks.probed(others[0], context.configuration, checks=True)
+    context.observer_checks.on_probed(others[0], context.configuration, checks=True)
     check = RejoinCheck(context, (), 0.0, 0.0)
     for _ in range(ROUNDS):
         check.wake(check.due)
     for number in range(2 * ROUNDS):
-        check.answered(FIRST_SEQUENCE + 1 + number)
+        check.on_answered(FIRST_SEQUENCE + 1 + number)
     for at, other in enumerate(others):
-        check.examined(other, at >= objectors)
+        check.on_examined(other, at >= objectors)
     assert check.wake(check.due) is returns

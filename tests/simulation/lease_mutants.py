@@ -29,14 +29,14 @@ def one_grant_is_enough(plant: pytest.MonkeyPatch) -> None:
 
 def lease_counts_from_the_answer(plant: pytest.MonkeyPatch) -> None:
     """Duration: a lease begins when its answer comes."""
-    real = OwnLease.answered
+    real = OwnLease.on_answered
 
     def answered(lease: OwnLease, message: Lease, now: float) -> bool:
         if message.number in lease._sent:
             lease._sent[message.number] = now
         return real(lease, message, now)
 
-    plant.setattr(OwnLease, "answered", answered)
+    plant.setattr(OwnLease, "on_answered", answered)
 
 
 def drift_is_ignored(plant: pytest.MonkeyPatch) -> None:

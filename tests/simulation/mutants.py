@@ -276,7 +276,7 @@ def leaver_ends_at_once(plant: pytest.MonkeyPatch) -> None:
         departure._agreed_at = without_me.version
         departure.due = now
 
-    plant.setattr(LeaveProcedure, "decided", decided)
+    plant.setattr(LeaveProcedure, "on_decided", decided)
 
 
 # -- configurations
@@ -334,14 +334,14 @@ def history_without_limit(plant: pytest.MonkeyPatch) -> None:
 
 def departed_are_remembered(plant: pytest.MonkeyPatch) -> None:
     """Removed node ids are kept for ever, so that the state grows without a limit."""
-    real = CatchUp.installed
+    real = CatchUp.on_installed
 
     def installed(catch_up: CatchUp, before: Configuration | None, cut: Cut | None) -> None:
         real(catch_up, before, cut)
         departed: set[NodeId] = catch_up.__dict__.setdefault("departed", set())
         departed.update(removal.node_id for removal in (cut.removed if cut is not None else ()))
 
-    plant.setattr(CatchUp, "installed", installed)
+    plant.setattr(CatchUp, "on_installed", installed)
 
 
 # -- joining, founding, leaving
@@ -367,7 +367,7 @@ def bootstrap_without_a_majority(plant: pytest.MonkeyPatch) -> None:
         found.add(process)
         return not founding._has_granted(times[-1]) and len(found) + 1 >= founding._expected
 
-    plant.setattr(BootstrapElection, "granted", followed)
+    plant.setattr(BootstrapElection, "on_granted", followed)
 
 
 def late_leave_evicts_the_successor(plant: pytest.MonkeyPatch) -> None:
@@ -424,6 +424,6 @@ def admission_to_a_replaced_cluster_counts(plant: pytest.MonkeyPatch) -> None:
     def on_join_reply(parts: Parts, state: Rejoining, reply: JoinReply, token: object, now: float) -> None:
         if (attempt := state.attempt) is not None:
             attempt._phase = attempt._asking
-            transitions.follow_attempt(parts, attempt, attempt.replied(reply, now), now)
+            transitions.follow_attempt(parts, attempt, attempt.on_replied(reply, now), now)
 
     plant.setitem(STEPS[Rejoining].handlers, JoinReply, on_join_reply)

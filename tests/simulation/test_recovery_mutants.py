@@ -93,22 +93,22 @@ def a_lost_quorum_is_no_absence(plant):
 
 
 def another_cluster_is_entered_without_a_gap(plant):
-    plant.setattr(Absence, "record_gap", lambda *_: None)
+    plant.setattr(Absence, "begin_era", lambda *_: None)
 
 
 def leases_do_not_wait_for_the_gap(plant):
-    plant.setattr(Absence, "awaits_gap", False)
+    plant.setattr(Absence, "awaits_era", False)
 
 
 def a_new_cluster_settles_beside_a_hung_one(plant):
-    real = Rivals.heard
+    real = Rivals.on_heard
 
     def heard(self, *arguments, **options):
         with pytest.MonkeyPatch.context() as meanwhile:
             meanwhile.setattr(Rivals, "unsettle", lambda *_: None)
             return real(self, *arguments, **options)
 
-    plant.setattr(Rivals, "heard", heard)
+    plant.setattr(Rivals, "on_heard", heard)
 
 
 @pytest.mark.parametrize(

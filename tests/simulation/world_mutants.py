@@ -94,7 +94,7 @@ def merge_ignores_quorum(plant: pytest.MonkeyPatch) -> None:
 
 def seeds_are_resolved_once(plant: pytest.MonkeyPatch) -> None:
     """The names of the seeds are never resolved again."""
-    plant.setattr(Node, "discovered", nothing)
+    plant.setattr(Node, "on_discovered", nothing)
 
 
 def an_evicted_process_cannot_be_forced(plant: pytest.MonkeyPatch) -> None:
@@ -140,8 +140,8 @@ def forced_members_never_return(plant: pytest.MonkeyPatch) -> None:
 
 def joiner_contacts_any_cluster(plant: pytest.MonkeyPatch) -> None:
     """A joiner asks every process that probes it to join, even members of another cluster."""
-    real = Contacts.probed
-    plant.setattr(Contacts, "probed", lambda *args, **_: real(*args, is_wanted=True, as_seed=True))
+    real = Contacts.on_probed
+    plant.setattr(Contacts, "on_probed", lambda *args, **_: real(*args, is_wanted=True, as_seed=True))
 
 
 def new_members_stay(plant: pytest.MonkeyPatch) -> None:
@@ -151,9 +151,11 @@ def new_members_stay(plant: pytest.MonkeyPatch) -> None:
 
 def only_named_clusters_are_joined(plant: pytest.MonkeyPatch) -> None:
     """A seed does not trust members that have it as a seed."""
-    real = Contacts.probed
+    real = Contacts.on_probed
     plant.setattr(
-        Contacts, "probed", lambda *args, is_wanted, as_seed: real(*args, is_wanted=is_wanted, as_seed=False)
+        Contacts,
+        "on_probed",
+        lambda *args, is_wanted, as_seed: real(*args, is_wanted=is_wanted, as_seed=False),
     )
 
 
@@ -216,10 +218,10 @@ def votes_are_not_stored(plant: pytest.MonkeyPatch) -> None:
 
 def restored_members_look_for_no_seeds(plant: pytest.MonkeyPatch) -> None:
     """A member that goes on from its state does not find the cluster of its seeds."""
-    real = Node.discovered
+    real = Node.on_discovered
 
     def discovered(node: Node, seeds: Sequence[Endpoint], now: float) -> None:
         if node._context.seeds or node.epoch is None:
             real(node, seeds, now)
 
-    plant.setattr(Node, "discovered", discovered)
+    plant.setattr(Node, "on_discovered", discovered)

@@ -63,7 +63,7 @@ class BulkJoin:
 
     # -- requests of joiners
 
-    def asked(self, request: JoinRequest, token: Hashable | None, now: float) -> None:
+    def on_asked(self, request: JoinRequest, token: Hashable | None, now: float) -> None:
         """Count a compatible joiner."""
         if self.crowd.add(request, token, now):
             self._expect(request.sender, now)
@@ -74,7 +74,9 @@ class BulkJoin:
         context, cluster_id = self._context, attempt.cluster_id
         if request.node_id.level < LEVEL_0_2 or replies.mismatch(request, context.settings, cluster_id):
             return False
-        self.asked(request, token, context.now)  # also another seed, so that it learns of the cluster at once
+        self.on_asked(
+            request, token, context.now
+        )  # also another seed, so that it learns of the cluster at once
         waits = bool(self.size) and attempt.serves(request)
         if waits:
             self._answer_waiting(request, token, context.now)
@@ -126,18 +128,18 @@ class BulkJoin:
 
     # -- probes and time
 
-    def answered(self, endpoint: Endpoint, node_id: NodeId, now: float) -> None:
+    def on_answered(self, endpoint: Endpoint, node_id: NodeId, now: float) -> None:
         if self._sponsor is not None:
-            self._sponsor.answered(endpoint, node_id, now)
+            self._sponsor.on_answered(endpoint, node_id, now)
             self._settle(now)
 
-    def refused(self, endpoint: Endpoint) -> None:
+    def on_refused(self, endpoint: Endpoint) -> None:
         if self._sponsor is not None:
-            self._sponsor.refused(endpoint)
+            self._sponsor.on_refused(endpoint)
 
-    def health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
+    def on_health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
         if self._sponsor is not None:
-            self._sponsor.health_checked(endpoint, node_id, passed, now)
+            self._sponsor.on_health_checked(endpoint, node_id, passed, now)
             self._settle(now)
 
     def wake(self, now: float) -> None:

@@ -78,21 +78,21 @@ class JoinHandler:
         self._run_steps(self._joiner_probes.wake(now), now)
         self.bulk.wake(now)
 
-    def answered(self, endpoint: Endpoint, node_id: NodeId, now: float) -> None:
+    def on_answered(self, endpoint: Endpoint, node_id: NodeId, now: float) -> None:
         """Handle a probe acknowledgement, which may come from a joiner."""
-        if steps := self._joiner_probes.answered(endpoint, node_id, now):
+        if steps := self._joiner_probes.on_answered(endpoint, node_id, now):
             self._run_steps(steps, now)
-        self.bulk.answered(endpoint, node_id, now)
+        self.bulk.on_answered(endpoint, node_id, now)
 
-    def refused(self, endpoint: Endpoint) -> None:
+    def on_refused(self, endpoint: Endpoint) -> None:
         """Handle a refused connection, which may be to a joiner."""
-        self._joiner_probes.refused(endpoint)
-        self.bulk.refused(endpoint)
+        self._joiner_probes.on_refused(endpoint)
+        self.bulk.on_refused(endpoint)
 
-    def health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
+    def on_health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
         """Handle the result of a health check, which may be a joiner's."""
-        self._run_steps(self._joiner_probes.health_checked(endpoint, node_id, passed, now), now)
-        self.bulk.health_checked(endpoint, node_id, passed, now)
+        self._run_steps(self._joiner_probes.on_health_checked(endpoint, node_id, passed, now), now)
+        self.bulk.on_health_checked(endpoint, node_id, passed, now)
 
     def _run_steps(self, steps: Sequence[Step], now: float) -> None:
         """Carry out the steps of the joiners' probes."""
@@ -190,7 +190,7 @@ class JoinHandler:
             self._outbox.answer(token, request.sender, self._snapshot(mine))
         elif held is None:
             epoch.batch.expect_more(now)
-            self.bulk.asked(request, token, now)
+            self.bulk.on_asked(request, token, now)
             reply = self._safe_to_join(request.sender, request.attempt)
             self._outbox.answer(token, request.sender, reply)
         else:
@@ -287,7 +287,7 @@ class JoinHandler:
         else:
             self._refuse(token, endpoint, JoinStatus.UNREACHABLE, "it has given up", observers=(self._me,))
 
-    def unreached(self, message: JoinerUnreachable) -> None:
+    def on_unreached(self, message: JoinerUnreachable) -> None:
         """Tell a relayed joiner that an observer did not reach it."""
         relayed = self._join_relay.relayed(message.joiner, message.node_id)
         if relayed is None:

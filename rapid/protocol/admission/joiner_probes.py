@@ -157,7 +157,7 @@ class JoinerProbes:
             self._start_waiting_probes(now)
         return NOTHING
 
-    def answered(self, endpoint: Endpoint, node_id: bytes, now: float) -> Sequence[Step]:
+    def on_answered(self, endpoint: Endpoint, node_id: bytes, now: float) -> Sequence[Step]:
         """Handle an ack from this address, if it is a joiner's."""
         joiner = self._joiners.get(endpoint)
         if joiner is None or joiner.member.node_id != node_id or joiner.answered:
@@ -171,13 +171,15 @@ class JoinerProbes:
         joiner.reached = True
         return (Verified(joiner),)
 
-    def refused(self, endpoint: Endpoint) -> None:
+    def on_refused(self, endpoint: Endpoint) -> None:
         """Remember that a connection was refused, as the reason if the joiner stays silent."""
         joiner = self._joiners.get(endpoint)
         if joiner is not None:
             joiner.reason = AlertReason.REFUSED
 
-    def health_checked(self, endpoint: Endpoint, node_id: bytes, passed: bool, now: float) -> Sequence[Step]:
+    def on_health_checked(
+        self, endpoint: Endpoint, node_id: bytes, passed: bool, now: float
+    ) -> Sequence[Step]:
         """Handle the result of a health check, if it is a joiner's."""
         joiner = self._joiners.get(endpoint)
         if joiner is None or joiner.member.node_id != node_id or not joiner.answered or joiner.reached:

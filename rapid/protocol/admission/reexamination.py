@@ -42,7 +42,7 @@ class Reexamination:
             self._context.request_health_check(applicant, SEQUENCE)
         return result.passed
 
-    def health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool) -> None:
+    def on_health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool) -> None:
         """Take the result of a check."""
         if (endpoint, node_id) in self._results:
             self._results[endpoint, node_id] = _Result(passed)

@@ -122,14 +122,14 @@ class Sponsor:
                 self._probe(root, now)
         self._run_steps(self._probes.wake(now), now)
 
-    def answered(self, endpoint: Endpoint, node_id: NodeId, now: float) -> None:
-        self._run_steps(self._probes.answered(endpoint, node_id, now), now)
+    def on_answered(self, endpoint: Endpoint, node_id: NodeId, now: float) -> None:
+        self._run_steps(self._probes.on_answered(endpoint, node_id, now), now)
 
-    def refused(self, endpoint: Endpoint) -> None:
-        self._probes.refused(endpoint)
+    def on_refused(self, endpoint: Endpoint) -> None:
+        self._probes.on_refused(endpoint)
 
-    def health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
-        self._run_steps(self._probes.health_checked(endpoint, node_id, passed, now), now)
+    def on_health_checked(self, endpoint: Endpoint, node_id: NodeId, passed: bool, now: float) -> None:
+        self._run_steps(self._probes.on_health_checked(endpoint, node_id, passed, now), now)
 
     # -- helpers
 

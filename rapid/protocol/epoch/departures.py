@@ -34,12 +34,12 @@ class Departures:
         self._repeats = 0
         self.due = inf
 
-    def requested(self) -> None:
+    def on_requested(self) -> None:
         """Record that a member has asked to leave or to be updated."""
         if self._heard is None:
             self._heard = {self._me}
 
-    def heard(self, peer: Endpoint) -> bool:
+    def on_heard(self, peer: Endpoint) -> bool:
         """Record a message from a member, and return whether a cut waits for it."""
         if self._heard is not None:
             self._heard.add(peer)

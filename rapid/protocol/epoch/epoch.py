@@ -221,7 +221,7 @@ class Epoch:
     def on_leased(self, now: float) -> None:
         """Record that a majority has granted this member a lease, perhaps through another member."""
         if self.votes:
-            self._quorum_check.leased()
+            self._quorum_check.on_leased()
         else:
             self._quorum_check.confirm(now)
 
@@ -298,8 +298,8 @@ class Epoch:
         if not batch.collected:
             self._flood(now)
         if not self.awaits_majority:  # gossip may have waited for this address since before the restart
-            self._quorum_check.heard(source, now)
-        was_unreachable = self._sweep is not None and self._sweep.heard(source, now)
+            self._quorum_check.on_heard(source, now)
+        was_unreachable = self._sweep is not None and self._sweep.on_heard(source, now)
         if was_unreachable:
             self._report_sweep(source, now)
         # the alerts of an outage arrive before any answer; but a few voters may outlive all their subjects
@@ -316,7 +316,7 @@ class Epoch:
             self._writes.add(write, source, now)
         if self.agreement.receive(batch, now):
             self._quorum_check.classic_round(now)
-        is_awaited = self._proposer.departures.heard(source)
+        is_awaited = self._proposer.departures.on_heard(source)
         # most batches have nothing new
         if is_awaited or self.gossip.count != count or self.agreement.instance.pending_messages:
             self.agreement.respond(now)
@@ -330,11 +330,11 @@ class Epoch:
                 self.expire_report(subject, now)
         self._review(peer, now)
         if self._resumption is not None:
-            self._resumption.heard(peer)
+            self._resumption.on_heard(peer)
         if self._sweep is None or self._sweep.due == inf:
             return
         member = self.configuration.member(peer)
-        if member is not None and member.node_id == node_id and self._sweep.heard(peer, now):
+        if member is not None and member.node_id == node_id and self._sweep.on_heard(peer, now):
             self._context.links.on_message(peer, now, was_missing=True)
             self._report_sweep(peer, now)
 
@@ -346,26 +346,26 @@ class Epoch:
 
     def on_outsider_ack(self, peer: Endpoint, node_id: NodeId, number: int, now: float) -> None:
         """A process that is not in this cluster has answered the probe with this number."""
-        self._quorum_check.replaced(peer, node_id, number, now)
+        self._quorum_check.on_replaced(peer, node_id, number, now)
 
     def on_ended(self, node_ids: Container[NodeId]) -> None:
         """These processes have ended for good."""
-        self._quorum_check.ended(node_ids)
+        self._quorum_check.on_ended(node_ids)
 
     def on_member_ack(self, peer: Endpoint, quorum_lost: bool, now: float) -> None:
         """A member of this epoch has answered a probe.
 
         A non-voter learns from these whether the voters have their quorum.
         """
-        if self._proposer.departures.heard(peer):
+        if self._proposer.departures.on_heard(peer):
             self._evaluate(now)
         if self._quorum_check.awaits_majority:
             # count the answer even if it reports a lost quorum: the peer may have restarted too
-            self._quorum_check.heard(peer, now)
+            self._quorum_check.on_heard(peer, now)
         elif self.votes:
-            self._quorum_check.answered(peer)
+            self._quorum_check.on_answered(peer)
         else:
-            self._quorum_check.told(peer, now, lost=quorum_lost)
+            self._quorum_check.on_told(peer, now, lost=quorum_lost)
 
     def wake(self, now: float) -> Sequence[Member]:
         """Run all timers that are due. Return the unstable joiners that this member must probe."""
@@ -454,7 +454,7 @@ class Epoch:
         if self.detector.is_building:
             self._next_step.due = now + PAUSE
         if cut is not None:
-            self._quorum_check.proposed(now, cut)
+            self._quorum_check.on_proposed(now, cut)
             self.agreement.propose(cut, now)
 
     def _reinforce(self, now: float) -> Sequence[Member]:

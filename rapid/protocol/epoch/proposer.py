@@ -104,7 +104,7 @@ class Proposer:
     def on_alert(self, alert: Alert, now: float) -> None:
         """Handle an alert that the detector has just recorded."""
         if alert.status in (Status.LEAVING, Status.UPDATED):
-            self.departures.requested()
+            self.departures.on_requested()
         self._restart_routine_timeout(now)
 
     def on_write(self, now: float) -> None:

@@ -84,7 +84,7 @@ class QuorumCheck:
             self._number = 1 + self._rng.getrandbits(NUMBER_BITS)
         return self._number
 
-    def replaced(self, peer: Endpoint, node_id: NodeId, number: int, now: float) -> None:
+    def on_replaced(self, peer: Endpoint, node_id: NodeId, number: int, now: float) -> None:
         """Handle the answer of a process outside this cluster to the probe with this number.
 
         If one voter has ended, others may have too, so the failing voters are probed next.
@@ -101,7 +101,7 @@ class QuorumCheck:
             self._search_at = min(self._search_at, now)
         self._reschedule()
 
-    def ended(self, node_ids: Container[NodeId]) -> None:
+    def on_ended(self, node_ids: Container[NodeId]) -> None:
         """Handle the proof that these processes have ended for good."""
         self._roll.record_ended(node_ids)
         self.cluster_ended = self._roll.has_ended
@@ -124,7 +124,7 @@ class QuorumCheck:
             self._look_at = now + self._timeout
             self._reschedule()
 
-    def proposed(self, now: float, cut: Cut | None = None) -> None:
+    def on_proposed(self, now: float, cut: Cut | None = None) -> None:
         """Start the timeout within which this member's proposal must be decided."""
         self._proposed_at, self._proposal = now, cut
         self._look_at = min(self._look_at, now + self._timeout)
@@ -142,13 +142,13 @@ class QuorumCheck:
             self._sync.begin(now)
             self._reschedule()
 
-    def told(self, peer: Endpoint, now: float, *, lost: bool) -> None:
+    def on_told(self, peer: Endpoint, now: float, *, lost: bool) -> None:
         """A peer has told this non-voter whether it has a quorum. Its recovery ends the backoff here."""
         if lost:
             self._doubters.add(peer)
             self.doubt(now)
             return
-        self.heard(peer, now)
+        self.on_heard(peer, now)
         if peer in self._doubters:
             self._doubters.remove(peer)
             if self.lost:
@@ -172,7 +172,7 @@ class QuorumCheck:
             self._look_at = self._continue_check(now)
             self._reschedule()
 
-    def leased(self) -> None:
+    def on_leased(self) -> None:
         """Count a voter's lease as an answer. After a repair, its old reports may keep it from asking."""
         self._was_leased = self._look_at < inf
 
@@ -181,15 +181,15 @@ class QuorumCheck:
         self._sync.begin(now)
         self._reschedule()
 
-    def heard(self, endpoint: Endpoint, now: float) -> None:
+    def on_heard(self, endpoint: Endpoint, now: float) -> None:
         """A message has arrived from this member."""
         was_asked = self.silent.pop(endpoint, None) is not None
         # a non-voter asks few, so late answers count too; but they are too old to restore a quorum
-        self._sync.heard(endpoint, was_asked=was_asked and not (self.lost or self._votes))
+        self._sync.on_heard(endpoint, was_asked=was_asked and not (self.lost or self._votes))
         if self.awaits_majority and self._sync.majority:
             self._reached_majority(now)
 
-    def answered(self, voter: Endpoint) -> None:
+    def on_answered(self, voter: Endpoint) -> None:
         """A member of this epoch has answered a probe of this voter, so the link works both ways."""
         self.silent.pop(voter, None)
         if self._proposal is not None and self._configuration.votes(voter):

@@ -72,7 +72,7 @@ class RandomSync:
     def stop(self) -> None:
         self._repeats, self.due = 0, inf
 
-    def heard(self, endpoint: Endpoint, *, was_asked: bool = False) -> None:
+    def on_heard(self, endpoint: Endpoint, *, was_asked: bool = False) -> None:
         """Record a message from this member. It also counts if that ``was_asked`` in an earlier sample."""
         if was_asked or endpoint in self._drawn:
             self._drawn[endpoint] = True

@@ -30,7 +30,7 @@ class Resumption:
             self._untold = dict.fromkeys(one for one in configuration.observers(me) if one != me)
             self.due = now
 
-    def heard(self, peer: Endpoint) -> None:
+    def on_heard(self, peer: Endpoint) -> None:
         """Record an answer. It follows the first probe, which went first on that connection."""
         self._untold.pop(peer, None)
 

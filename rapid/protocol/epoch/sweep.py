@@ -72,7 +72,7 @@ class Sweep:
         """Stop the sweep, because a cut has been proposed."""
         self.due = inf
 
-    def heard(self, endpoint: Endpoint, now: float) -> bool:
+    def on_heard(self, endpoint: Endpoint, now: float) -> bool:
         """Record a message from this member, and return whether to report it as reachable again."""
         if self.due == inf:
             return False

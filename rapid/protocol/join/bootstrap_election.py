@@ -68,7 +68,7 @@ class BootstrapElection:
         self._grants.clear()
         return True
 
-    def granted(self, process: Endpoint, asked_at: float, now: float, *, wins_ties: bool = False) -> bool:
+    def on_granted(self, process: Endpoint, asked_at: float, now: float, *, wins_ties: bool = False) -> bool:
         """Count a vote that was asked for at ``asked_at``; return whether this process is elected.
 
         Only a voting seed can be elected. With ``wins_ties``, exactly half of the seeds suffice.

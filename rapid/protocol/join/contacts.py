@@ -99,12 +99,12 @@ class Contacts:
         is_lowest = bool(self._discovered) and min(self._discovered) in self._mine
         return is_lowest and 2 * len(self._closed) >= self.seed_count
 
-    def connection_refused(self, address: Endpoint) -> None:
+    def on_connection_refused(self, address: Endpoint) -> None:
         """Record that no process listens at this address."""
         if address in self.next_seeds:
             self._closed.add(address)
 
-    def discovered(self, seeds: Sequence[Endpoint]) -> None:
+    def on_discovered(self, seeds: Sequence[Endpoint]) -> None:
         """Set the seeds for the next round."""
         self._discovered = tuple(dict.fromkeys(seeds))
         self.next_seeds = tuple(seed for seed in self._discovered if seed not in self._mine)
@@ -113,7 +113,7 @@ class Contacts:
     def is_me(self, seed: Endpoint) -> None:
         """Exclude a seed that is another address of this process."""
         self._mine.add(seed)
-        self.discovered(self._discovered)
+        self.on_discovered(self._discovered)
 
     def record_alias(self, seed: Endpoint) -> None:
         """Keep asking a seed that has led to another process, even if it also leads to this one."""
@@ -138,7 +138,7 @@ class Contacts:
         """Return whether this process was a member before, and not of this cluster."""
         return bool(self._trusted.cluster_ids) and cluster_id not in self._trusted.cluster_ids
 
-    def answered(self, reply: JoinReply, now: float) -> None:
+    def on_answered(self, reply: JoinReply, now: float) -> None:
         """Record what a reply shows about its sender's cluster: that it is alive, or has lost its quorum for
         good."""
         self._closed.discard(reply.sender)
@@ -182,7 +182,7 @@ class Contacts:
         remembered = -inf if self._remembered is None else self._remembered[1]
         return max((remembered, *self._living.values()))
 
-    def refused(self, observers: Sequence[Endpoint], reason: str) -> None:
+    def on_refused(self, observers: Sequence[Endpoint], reason: str) -> None:
         """Remember why these observers have refused this process."""
         for observer in observers:
             if len(self.refused_by) < NAMED_LIMIT or observer in self.refused_by:
@@ -196,7 +196,7 @@ class Contacts:
         """Return whether each round asks this peer."""
         return sender in self.seeds or sender in self._probers
 
-    def probed(self, sender: Endpoint, cluster_id: ClusterId, *, is_wanted: bool, as_seed: bool) -> bool:
+    def on_probed(self, sender: Endpoint, cluster_id: ClusterId, *, is_wanted: bool, as_seed: bool) -> bool:
         """Handle a probe by a member of this cluster; return whether to ask that member for admission.
 
         ``is_wanted`` is true if this process is configured to join that cluster. ``as_seed`` is true if this

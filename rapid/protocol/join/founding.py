@@ -81,7 +81,7 @@ class Founding:
         if asked is None or reply.status is not JoinStatus.GRANTED or now < contacts.cluster_until:
             return False
         asked_at = asked.until - self._settings.join_attempt_timeout
-        return election.granted(reply.sender, asked_at, now, wins_ties=contacts.wins_ties)
+        return election.on_granted(reply.sender, asked_at, now, wins_ties=contacts.wins_ties)
 
     def founds_after_round(self, former: RollCall | None, now: float) -> bool:
         """Return whether to found a cluster, now that a round has found none.

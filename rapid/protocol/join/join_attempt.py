@@ -85,15 +85,15 @@ class JoinAttempt:
         self._last_problem = "no seed answered"
         self._refusal: str | None = None
         """A seed's refusal. It explains more than the silence of a seed that was asked later."""
-        self.discovered(seeds)
+        self.on_discovered(seeds)
         self._asking = Asking(settings, self._next_round())
         self._fetching = Fetching(self._outbox)
         self._phase: Phase = self._asking
         self.due = now
 
-    def discovered(self, seeds: Sequence[Endpoint]) -> None:
+    def on_discovered(self, seeds: Sequence[Endpoint]) -> None:
         """Set the seeds for the next round."""
-        self._contacts.discovered(seeds)
+        self._contacts.on_discovered(seeds)
         self._founding.follow_seeds()
 
     def may_be_admitted(self, now: float) -> bool:
@@ -142,12 +142,12 @@ class JoinAttempt:
     def unreachable(self, endpoint: Endpoint, now: float, *, refused: bool = False) -> None:
         """Handle a failed connection to this address."""
         if refused:
-            self._contacts.connection_refused(endpoint)
+            self._contacts.on_connection_refused(endpoint)
         if self.has_given_up:
             return
         if self._asking.awaits(endpoint):
             self._asking.cancel(endpoint)
-            self._timeouts.heard()
+            self._timeouts.on_heard()
             self._last_problem = f"seed {endpoint} cannot be reached"
             self._ask_next_now(now)
         if endpoint == self._relay:
@@ -188,7 +188,7 @@ class JoinAttempt:
         if self.former is not None:
             self.former.record_ended(node_ids)
 
-    def probed(
+    def on_probed(
         self, sender: Endpoint, cluster_id: ClusterId | None, size: int, now: float, *, as_seed: bool = False
     ) -> None:
         """Handle a probe by a member of a cluster, and ask that member for admission if the cluster is known.
@@ -202,12 +202,12 @@ class JoinAttempt:
             return
         self._contacts.lives(cluster_id, now)
         wanted = cluster_id == self._cluster_id
-        is_trusted = self._contacts.probed(sender, cluster_id, is_wanted=wanted, as_seed=as_seed)
+        is_trusted = self._contacts.on_probed(sender, cluster_id, is_wanted=wanted, as_seed=as_seed)
         if is_trusted and self._target is None:
             self._asking.round.put_first(sender)
             self._ask_next_now(now)
 
-    def watched(self, probe: Probe, now: float) -> None:
+    def on_watched(self, probe: Probe, now: float) -> None:
         """Handle a probe. Whoever knows this node id is a sponsor or an observer, and may send the view.
 
         A numbered probe from a later version shows that this process is a member there.
@@ -217,7 +217,7 @@ class JoinAttempt:
         self._contacts.name(probe.sender)
         cluster_id, version = self._target.cluster_id, self._target.version
         if probe.sequence and probe.cluster_id == cluster_id and probe.version > version:
-            self.admitted(Admitted(probe.sender, cluster_id, probe.version), now)
+            self.on_admitted(Admitted(probe.sender, cluster_id, probe.version), now)
 
     def serves(self, request: JoinRequest) -> bool:
         """Return whether this process, as a seed, may take that joiner along into its cluster."""
@@ -229,27 +229,27 @@ class JoinAttempt:
     def is_seed(self) -> bool:
         return self._contacts.is_seed
 
-    def requested(self, request: JoinRequest, now: float) -> JoinStatus:
+    def on_requested(self, request: JoinRequest, now: float) -> JoinStatus:
         """Answer a joiner while this process is not in a cluster itself."""
         return self._founding.vote(request, now)
 
-    def replied(self, reply: JoinReply, now: float) -> Outcome | None:
+    def on_replied(self, reply: JoinReply, now: float) -> Outcome | None:
         """Handle the answer of a seed or an observer."""
         if isinstance(self._phase, Withdrawing):
-            if self.expects(reply.sender) and self._phase.replied(reply, now):
+            if self.expects(reply.sender) and self._phase.on_replied(reply, now):
                 self.due = now
             return None
         asked = self._asking.pending.pop(reply.attempt, None)
         if asked is None and not self.expects(reply.sender):
             self._outbox.reject("unrequested_reply", reply.sender)
             return None
-        self._timeouts.heard(reply.crowd)
+        self._timeouts.on_heard(reply.crowd)
         if reply.status is JoinStatus.WAITING and not self._is_follower:
             # seeds would confirm each other's belief in a cluster that has ended
             reply = replace(reply, status=JoinStatus.NOT_A_MEMBER, cluster_id=None, crowd=0)
         if not self._contacts.refused_by and self._timeouts.is_progress(reply.version, reply.crowd):
             self._extend_deadline(now)
-        self._contacts.answered(reply, now)
+        self._contacts.on_answered(reply, now)
         if reply.node_id == self.member.node_id:
             if asked is not None and asked.seed in self._contacts.next_seeds:
                 # the seed is another address of this process, or a balancer that also leads to others
@@ -273,7 +273,7 @@ class JoinAttempt:
         waits = self._founding.is_founder or self._founding.is_electing
         return self._on_refusal(reply.sender, detail, asked, now, final=not waits)
 
-    def admitted(self, admitted: Admitted, now: float) -> None:
+    def on_admitted(self, admitted: Admitted, now: float) -> None:
         """Handle the admission. The snapshot comes from another observer, or has to be requested."""
         if not self._fetching.is_active(now):
             self._fetching.admitted = admitted
@@ -331,7 +331,7 @@ class JoinAttempt:
 
     def _on_observers_refused(self, reply: JoinReply, now: float) -> None:
         """Shorten the wait for admission: the other observers may be too few, so all are asked again."""
-        self._contacts.refused(reply.observers, reply.detail)
+        self._contacts.on_refused(reply.observers, reply.detail)
         pause = self._settings.join_attempt_timeout * (0.5 + self._rng.random())
         if isinstance(phase := self._phase_at(now), Observed):
             self._enter(Observed(min(phase.until, now + pause)), now)

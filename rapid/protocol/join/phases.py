@@ -159,7 +159,7 @@ class Withdrawing:
                 self._outbox.send(observer, leaving)
         return inf if now >= self.until else min(now + self._interval, self.until)
 
-    def replied(self, reply: JoinReply, now: float) -> bool:
+    def on_replied(self, reply: JoinReply, now: float) -> bool:
         """Handle a reply. End the wait and return True once no observer can still admit this process."""
         target = self._target
         if reply.cluster_id != target.cluster_id:

@@ -86,17 +86,17 @@ class RejoinCheck:
         self.due = now + pause
         context.outbox.put(Discover())
 
-    def probed(self, sender: Endpoint) -> None:
+    def on_probed(self, sender: Endpoint) -> None:
         """Include this member in the next check, since its view may be newer than any known one."""
         self._prober = sender
 
-    def answered(self, sequence: int) -> None:
+    def on_answered(self, sequence: int) -> None:
         """Count an ack, if it answers one of these probes. A seed may answer from another address."""
         target = self._asked.pop(sequence, None)
         if target is not None:
             self._answers[target] = self._answers.get(target, 0) + 1
 
-    def examined(self, observer: Endpoint, passed: bool | None) -> None:
+    def on_examined(self, observer: Endpoint, passed: bool | None) -> None:
         """Take the result of a health check, if an ack has one."""
         if passed is not None and observer in self._examiners:
             self._passed[observer] = passed

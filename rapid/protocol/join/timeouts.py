@@ -33,7 +33,7 @@ class Timeouts:
         self._wait = min(GROWTH * wait, GROWTH)
         return self._settings.join_attempt_timeout * wait
 
-    def heard(self, crowd: int = 0) -> None:
+    def on_heard(self, crowd: int = 0) -> None:
         """Record an answer or a failed connection. Only a crowded seed is expected to be slow again."""
         self._wait = GROWTH if crowd else FIRST_WAIT
 

@@ -107,7 +107,7 @@ class LeaseKeeper:
         self._waiting[sender] = None
         return again
 
-    def granted(self, grant: LeaseGrant, now: float) -> Sends:
+    def on_granted(self, grant: LeaseGrant, now: float) -> Sends:
         """Handle the answer of a member, which may contain a request of its own."""
         sends = self._on_installed(grant.sender)
         self._silent.pop(grant.sender, None)

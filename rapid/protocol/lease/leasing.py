@@ -60,7 +60,7 @@ class Leasing:
         if keeper is not None and now >= keeper.due:
             self._send_all(keeper.wake(now), now)
 
-    def released(self, now: float) -> None:
+    def on_released(self, now: float) -> None:
         """Notify the keepers that have waited for the application to release."""
         if self._context.lease.released:
             keepers, self._await_release = self._await_release, {}
@@ -84,15 +84,15 @@ class Leasing:
                     )
                 self._send_all(self._keeper.request(message.sender, number, now), now)
             case LeaseQuery(number=number):
-                context.lease.queried(now)
+                context.lease.on_queried(now)
                 if not context.lease.released:
                     self._await_release[message.sender] = number
                 is_free = now >= context.embargo.until and context.absence.may_grant(now)
                 granted = self._epoch.grants_leases and is_free
                 self._send(message.sender, self._grant(number, granted=granted, now=now), now)
             case LeaseGrant() if self._keeper is not None:
-                self._send_all(self._keeper.granted(message, now), now)
-            case Lease() if self._may_lease(now) and context.lease.answered(message, now):
+                self._send_all(self._keeper.on_granted(message, now), now)
+            case Lease() if self._may_lease(now) and context.lease.on_answered(message, now):
                 self._epoch.on_leased(now)
                 self._settled |= message.settled  # answers may arrive out of order
                 self._installed |= message.installed

@@ -236,7 +236,7 @@ class OwnLease:
             self.due = min(self.due, max(now, self._last_call))
         return number
 
-    def queried(self, now: float) -> None:
+    def on_queried(self, now: float) -> None:
         """Record that a keeper has asked this member for a grant."""
         self._queried_at = now
 
@@ -265,7 +265,7 @@ class OwnLease:
         """Skip this renewal, and check again after one lease."""
         self.due = now + self.duration
 
-    def answered(self, lease: Lease, now: float) -> bool:
+    def on_answered(self, lease: Lease, now: float) -> bool:
         """Handle a keeper's answer. Return whether it answers a request of this epoch."""
         sent, mine = self._sent.get(lease.number), self._configuration
         if sent is None or mine is None:

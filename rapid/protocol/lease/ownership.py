@@ -119,7 +119,7 @@ class Ownership(Generic[Item]):
         self._extend()
         return [item for item, claim in old.items() if self._claims.get(item) is not claim]
 
-    def renewed(self, cluster_id: object, version: int, until: float, *, settled: bool) -> None:
+    def on_renewed(self, cluster_id: object, version: int, until: float, *, settled: bool) -> None:
         """Take a lease, and whether its version is settled."""
         self._lease = cluster_id, version, until
         if settled:

@@ -3,40 +3,43 @@
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-from rapid.overlay.agreed_values import GAPS, Value
+from rapid.overlay.agreed_values import ERA, Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.lease.drift import at_most
 from rapid.protocol.messages import ProbeAck
 from rapid.protocol.recovery.embargo import embargo_time, tolerated_delay
-
-if TYPE_CHECKING:
-    from rapid.protocol.context import Context
+from rapid.protocol.recovery.node_context import NodeContext
+from rapid.protocol.recovery.witness import Witness
 
 QUESTIONS = 3
 """How often the founder is probed, one ``probe_timeout`` apart."""
+
+
+class _Context(NodeContext, Protocol):
+    witness: Witness | None
 
 
 class Absence:
     """Keeps a member out of leases until it has dealt with what another cluster may have done meanwhile.
 
     A member is absent while it is suspended, has no quorum, is outranked or idle. Afterwards it waits out the
-    other cluster's leases. It also records a *gap* in the agreed values, which tells their readers that the
-    other cluster may have had newer ones. ``due`` is the next time to :meth:`wake`.
+    other cluster's leases. It also begins a new *era* in the agreed values, which tells their readers that
+    the other cluster may have had newer ones. ``due`` is the next time to :meth:`wake`.
     """
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: _Context) -> None:
         self._context = context
-        self._gap: Value | None = None
-        """The write of a gap that the configuration does not have yet."""
+        self._next_era: Value | None = None
+        """The write that begins a new era, until the configuration contains it."""
         self._is_new = False
         self.reset()
 
     def reset(self) -> None:
         """Forget everything, because this process enters a cluster or leaves one."""
-        self._withdraw_gap()
+        self._withdraw_era()
         self.due: float = inf
         self._waits_until = -inf
         self._looks_until = -inf
@@ -49,14 +52,14 @@ class Absence:
         self._questions = self._number = 0
 
     @property
-    def awaits_gap(self) -> bool:
-        """Whether this member knows of a gap that the agreed values do not show yet."""
-        return self._gap is not None
+    def awaits_era(self) -> bool:
+        """Whether this member knows of a new era that the agreed values do not show yet."""
+        return self._next_era is not None
 
     def may_hold(self, now: float) -> bool:
         """Return whether this member may ask for a lease, and take one."""
         witness = self._context.witness
-        return not self.awaits_gap and (witness is None or witness.is_listed(now))
+        return not self.awaits_era and (witness is None or witness.is_listed(now))
 
     def may_grant(self, now: float) -> bool:
         """Return whether this voter has dealt with its last absence."""
@@ -64,7 +67,7 @@ class Absence:
         is_waiting = now < max(self._waits_until, self._looks_until)
         if (witness := self._context.witness) is not None and not witness.is_cleared(now):
             return False
-        return not (is_absent or is_waiting or self.awaits_gap or self.due < inf)
+        return not (is_absent or is_waiting or self.awaits_era or self.due < inf)
 
     def begin_look(self, now: float) -> None:
         """Grant nothing until the seeds were looked up and probed, because this cluster has been idle."""
@@ -98,8 +101,8 @@ class Absence:
             self._begin(now)
         elif self._began is not None:
             self._end(now)
-        if self._gap is not None and mine.write_problem(self._gap) is not None:
-            self._withdraw_gap()  # it is stored, by this member or another one
+        if self._next_era is not None and mine.write_problem(self._next_era) is not None:
+            self._withdraw_era()  # it is stored, by this member or another one
         is_new, self._is_new = self._is_new, False
         return is_new
 
@@ -109,14 +112,14 @@ class Absence:
         if now >= self._watches_until:
             return False
         self._watches_until = -inf
-        self._conclude(is_gap=True)
+        self._conclude(is_new_era=True)
         return True
 
     def on_ack(self, ack: ProbeAck, mine: Configuration) -> None:
         """Handle the founder's answer. If it was in this cluster all the time, it has founded no other."""
         if self.due < inf and ack.sequence == self._number:
             is_same = self._founder is not None and self._founder.node_id == ack.node_id
-            self._conclude(is_gap=not (is_same and ack.cluster_id == mine.cluster_id))
+            self._conclude(is_new_era=not (is_same and ack.cluster_id == mine.cluster_id))
 
     def wake(self, now: float) -> None:
         """End the embargo if it is over, and repeat the question to the founder."""
@@ -127,24 +130,24 @@ class Absence:
             if context.witness is not None:
                 context.witness.revoke()
             if mine is not None and mine.votes(context.me):
-                self.record_gap()
+                self.begin_era()
         if now < self.due:
             return
         if context.founder is None or self._questions == QUESTIONS:
-            self._conclude(is_gap=True)
+            self._conclude(is_new_era=True)
         else:
             self._ask(context.founder, now)
 
-    def record_gap(self) -> None:
+    def begin_era(self) -> None:
         """Have the cluster agree that its values may be outdated. Without values nothing can be."""
         mine = self._context.configuration
         if mine is None or not mine.values:
             return
-        self._withdraw_gap()
-        last = mine.values.get(GAPS)
+        self._withdraw_era()
+        last = mine.values.get(ERA)
         # all members propose the same write, so one view change serves them all
-        self._gap = Value(GAPS, 1 if last is None else last.revision + 1, b"")
-        self._context.writes.add(self._gap, last)
+        self._next_era = Value(ERA, 1 if last is None else last.revision + 1, b"")
+        self._context.writes.add(self._next_era, last)
         self._is_new = True
 
     def _begin(self, now: float) -> None:
@@ -164,7 +167,7 @@ class Absence:
         embargo, address = embargo_time(context.settings), context.founder
         self._watches_until = now + embargo
         if self._rival_heard_at >= began - embargo:
-            self._conclude(is_gap=True)
+            self._conclude(is_new_era=True)
         elif address is not None and address != context.me and not context.remembers:
             # an answer from before a suspension may still wait in a buffer
             self._questions, self._number = 0, 1 + context.rng.getrandbits(31)
@@ -175,12 +178,12 @@ class Absence:
         self._context.probe_address(address, self._number)
         self.due = now + self._context.settings.probe_timeout
 
-    def _conclude(self, *, is_gap: bool) -> None:
+    def _conclude(self, *, is_new_era: bool) -> None:
         self.due = inf
-        if is_gap:
-            self.record_gap()
+        if is_new_era:
+            self.begin_era()
 
-    def _withdraw_gap(self) -> None:
-        if self._gap is not None:
-            self._context.writes.withdraw(self._gap)
-            self._gap = None
+    def _withdraw_era(self) -> None:
+        if self._next_era is not None:
+            self._context.writes.withdraw(self._next_era)
+            self._next_era = None

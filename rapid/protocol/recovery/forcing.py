@@ -53,14 +53,14 @@ class Forcing:
         self.roll.present.add(self._context.me)
         self._began = self.due = now
 
-    def heard(self, message: Probe | ProbeAck) -> None:
+    def on_heard(self, message: Probe | ProbeAck) -> None:
         """Record the position of a peer."""
         if self.peers is None and isinstance(message, ProbeAck):
             self.roll.record(message)
         elif self.peers is not None and message.size:
             self._member_elsewhere = message
 
-    def installed(self, configuration: Configuration, now: float) -> bool:
+    def on_installed(self, configuration: Configuration, now: float) -> bool:
         """Start over in the cluster's next configuration; return False after rejecting the request."""
         self._repeats += 1
         if self.follow_up or self._repeats > REPEATS:

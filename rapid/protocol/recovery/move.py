@@ -66,13 +66,13 @@ class Move:
             assert isinstance(outcome, GaveUp), "an attempt to join a cluster that exists founds none"
             self.failure = outcome.reason
 
-    def heard(self, peer: Endpoint, theirs: ClusterSummary, now: float) -> None:
+    def on_heard(self, peer: Endpoint, theirs: ClusterSummary, now: float) -> None:
         """Handle a peer's summary of its cluster. Any member of the target can admit this process."""
         if self.arrival is not None:
             return
         if theirs.cluster_id == self.target.cluster_id:
             self.target = theirs
-            self.attempt.probed(peer, theirs.cluster_id, theirs.size, now)
+            self.attempt.on_probed(peer, theirs.cluster_id, theirs.size, now)
         elif peer == self.contact:
             self.failure = f"{peer} has moved on to cluster {theirs.cluster_id}"
 
@@ -83,8 +83,8 @@ class Move:
         """Begin to leave. The old cluster agrees on that, and so keeps its quorum while many leave."""
         self.arrival = snapshot
         self._leave = LeaveProcedure(self._context, now, 2 * self._context.settings.probe_interval)
-        self.installed(now)
+        self.on_installed(now)
 
-    def installed(self, now: float) -> None:
+    def on_installed(self, now: float) -> None:
         """Announce the departure anew in the old cluster's next configuration."""
         self._repeat_at = now

@@ -48,7 +48,7 @@ class Rivals:
         self._destination: Endpoint | None = None
         self._settles_at = -inf
 
-    def joined(self, cluster_id: ClusterId, now: float) -> None:
+    def on_joined(self, cluster_id: ClusterId, now: float) -> None:
         """Record that this process has joined a cluster, or founded it."""
         if (record := self._records.get(cluster_id)) is not None:
             record.reported = False
@@ -63,7 +63,7 @@ class Rivals:
     def ranks_higher(self, theirs: ClusterSummary) -> bool:
         return outranks(theirs, self._context.summary(), self._context.lineage.succeeds(theirs.cluster_id))
 
-    def heard(self, peer: Endpoint, theirs: ClusterSummary, now: float, *, as_seed: bool) -> bool:
+    def on_heard(self, peer: Endpoint, theirs: ClusterSummary, now: float, *, as_seed: bool) -> bool:
         """Handle a member of another cluster; return whether to move there now.
 
         ``as_seed``: that member probes any process at this address, so it regards the two as related.

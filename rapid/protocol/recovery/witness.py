@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from math import inf
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.overlay.configuration import Configuration
@@ -14,15 +14,24 @@ from rapid.protocol.messages import ProbeAck
 from rapid.protocol.recovery.embargo import tolerated_delay
 from rapid.protocol.recovery.lag import Lag
 from rapid.protocol.recovery.listing import VALIDITY, Listing, wait_for_lag
-
-if TYPE_CHECKING:
-    from rapid.protocol.context import Context
+from rapid.protocol.recovery.node_context import NodeContext
 
 ASKED_FOR_CLEARANCE = 20
 """The most peers that a process asks whether they are cleared, while it cannot take a census itself."""
 NUMBER_BITS = 48
 NAMED = 5
 """The most silent addresses that ``obstacle`` names."""
+
+
+class _Eras(Protocol):
+    @property
+    def awaits_era(self) -> bool: ...
+    def begin_era(self) -> None: ...
+
+
+class _Context(NodeContext, Protocol):
+    @property
+    def absence(self) -> _Eras: ...
 
 
 class Witness:
@@ -33,7 +42,7 @@ class Witness:
     is not cleared or has no quorum.
     """
 
-    def __init__(self, context: Context, wait: float) -> None:
+    def __init__(self, context: _Context, wait: float) -> None:
         self._context = context
         self._listing = Listing(context.me, wait)
         self._is_cleared = False
@@ -62,7 +71,7 @@ class Witness:
     def is_cleared(self, now: float) -> bool:
         """Return whether this member may grant leases, and clear others."""
         context = self._context
-        is_held = context.embargo.is_outranked or context.absence.awaits_gap
+        is_held = context.embargo.is_outranked or context.absence.awaits_era
         return self._is_cleared and self.is_listed(now) and not is_held
 
     @property
@@ -192,7 +201,7 @@ class Witness:
             self._is_cleared = True
         elif self._is_fresh(self._asked_at, now) and not context.quorum_lost and self._is_complete(now):
             self._is_cleared = True
-            context.absence.record_gap()  # another cluster may have come and gone
+            context.absence.begin_era()  # another cluster may have come and gone
 
     def _is_vouched(self, mine: Configuration, now: float) -> bool:
         return self._is_fresh(self._vouched.get(mine.cluster_id, -inf), now)

@@ -97,7 +97,7 @@ def on_other_name(parts: Parts, state: State, message: Named, token: Token, now:
     context.outbox.reject("other_cluster_name", message.sender)
     if isinstance(message, ProbeAck) and isinstance(state, Membership):
         # whichever process is at this address now, it is not a member of this cluster
-        state.follow(parts.monitor.answered(message.sender, ANY_NODE, message.sequence, now), now)
+        state.follow(parts.monitor.on_answered(message.sender, ANY_NODE, message.sequence, now), now)
     elif isinstance(message, JoinReply) and isinstance(state, Joining | Rejoining) and state.attempt:
         follow_attempt(parts, state.attempt, state.attempt.foreign(message, now), now)
     elif reply := cluster_names.answer(message, context.me, context.node_id, context.outbox.cluster_name):

@@ -30,22 +30,22 @@ Joiner = Joining | Rejoining
 def on_probe(parts: Parts, state: Joiner, probe: Probe, token: Token, now: float) -> None:
     common.answer_probe(parts, state, probe, token, now)
     if state.attempt is not None:
-        state.attempt.watched(probe, now)
+        state.attempt.on_watched(probe, now)
         if (witness := parts.context.witness) is not None and not witness.is_listed(now):
             return  # the members have seen it listed first, and would give it work that it may not do
-        state.attempt.probed(
+        state.attempt.on_probed(
             probe.sender, probe.cluster_id, probe.size, now, as_seed=probe.target == ANY_NODE
         )
 
 
 def on_join_request(parts: Parts, state: Joining, request: JoinRequest, token: Token, now: float) -> None:
-    status, bulk = state.attempt.requested(request, now), parts.join_handler.bulk
+    status, bulk = state.attempt.on_requested(request, now), parts.join_handler.bulk
     if status is JoinStatus.GRANTED or not bulk.keep_waiting(request, token, state.attempt):
         common.turn_away(parts, request, token, status=status)
 
 
 def on_ack(parts: Parts, state: Joiner, ack: ProbeAck, token: Token, now: float) -> None:
-    parts.join_handler.answered(ack.sender, ack.node_id, now)
+    parts.join_handler.on_answered(ack.sender, ack.node_id, now)
 
 
 def on_join_reply(parts: Parts, state: Joiner, reply: JoinReply, token: Token, now: float) -> None:
@@ -56,12 +56,12 @@ def on_join_reply(parts: Parts, state: Joiner, reply: JoinReply, token: Token, n
         parts.context.stats["replies_of_replaced_clusters"] += 1
         parts.succession.announce(reply.sender, reply.cluster_id, now)
         reply = JoinReply(reply.sender, JoinStatus.NOT_A_MEMBER, None, 0, attempt=reply.attempt)
-    follow_attempt(parts, state.attempt, state.attempt.replied(reply, now), now)
+    follow_attempt(parts, state.attempt, state.attempt.on_replied(reply, now), now)
 
 
 def on_admission(parts: Parts, state: Joiner, admitted: Admitted, token: Token, now: float) -> None:
     if state.attempt is not None:
-        state.attempt.admitted(admitted, now)
+        state.attempt.on_admitted(admitted, now)
 
 
 def on_snapshot(parts: Parts, state: Joiner, snapshot: Snapshot, token: Token, now: float) -> None:
@@ -102,18 +102,18 @@ def wake(parts: Parts, state: Joiner, now: float) -> None:
 def on_probe_of_evicted(parts: Parts, state: Rejoining, probe: Probe, token: Token, now: float) -> None:
     on_probe(parts, state, probe, token, now)
     if state.forcing is not None:
-        state.forcing.heard(probe)
+        state.forcing.on_heard(probe)
     if probe.size and parts.context.is_known(probe.sender):
-        state.probed(probe.sender)
+        state.on_probed(probe.sender)
 
 
 def on_ack_of_evicted(parts: Parts, state: Rejoining, ack: ProbeAck, token: Token, now: float) -> None:
     on_ack(parts, state, ack, token, now)
     if state.check is not None:
-        state.check.answered(ack.sequence)
-        state.check.examined(ack.sender, ack.passed)
+        state.check.on_answered(ack.sequence)
+        state.check.on_examined(ack.sender, ack.passed)
     if state.forcing is not None:
-        state.forcing.heard(ack)
+        state.forcing.on_heard(ack)
 
 
 def on_join_request_of_evicted(

@@ -58,15 +58,15 @@ def on_probe(parts: Parts, state: Membership, probe: Probe, token: Token, now: f
         common.answer_probe(parts, state, probe, token, now)
         compare(parts, state, probe, token, now)
         if probe.target == context.node_id:
-            context.observer_checks.probed(probe.sender, state.configuration, checks=probe.checks)
+            context.observer_checks.on_probed(probe.sender, state.configuration, checks=probe.checks)
         if probe.sequence == RESUMED and parts.monitor.resumed(probe.sender, now):
             state.epoch.expire_report(probe.sender, now)
         return
     # to the members of the other cluster this process is a joiner
     context.outbox.answer(token, probe.sender, ProbeAck(context.me, probe.target, probe.sequence, None, 0, 0))
-    move.attempt.watched(probe, now)
+    move.attempt.on_watched(probe, now)
     if probe.cluster_id is not None:
-        move.heard(probe.sender, ClusterSummary.of(probe), now)
+        move.on_heard(probe.sender, ClusterSummary.of(probe), now)
 
 
 def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: float) -> None:
@@ -77,14 +77,14 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
         node_id = ack.node_id if elsewhere is None else ANY_NODE
         if elsewhere is None and ack.sender in parts.monitor.edges and state.leasing.is_starved(ack, now):
             state.follow(parts.monitor.on_starved(ack.sender, ack.sequence, now), now)
-        state.follow(parts.monitor.answered(ack.sender, node_id, ack.sequence, now), now)
-    parts.join_handler.answered(ack.sender, ack.node_id, now)
+        state.follow(parts.monitor.on_answered(ack.sender, node_id, ack.sequence, now), now)
+    parts.join_handler.on_answered(ack.sender, ack.node_id, now)
     parts.context.absence.on_ack(ack, state.configuration)
     if state.forcing is not None:
-        state.forcing.heard(ack)
+        state.forcing.on_heard(ack)
     if state.seat is not None and state.seat.check is not None:
-        state.seat.check.answered(ack.sequence)
-        state.seat.check.examined(ack.sender, ack.passed)
+        state.seat.check.on_answered(ack.sequence)
+        state.seat.check.on_examined(ack.sender, ack.passed)
     state.epoch.on_ack(ack.sender, ack.node_id, now)
     if elsewhere is not None or not ack.size:
         state.epoch.on_outsider_ack(ack.sender, ack.node_id, ack.sequence, now)
@@ -136,8 +136,8 @@ def on_other_cluster(
             del parts.search.stragglers[peer]
         return
     if state.move is not None:
-        state.move.heard(peer, theirs, now)
-    if parts.rivals.heard(peer, theirs, now, as_seed=as_seed) and not state.departs:
+        state.move.on_heard(peer, theirs, now)
+    if parts.rivals.on_heard(peer, theirs, now, as_seed=as_seed) and not state.departs:
         state.move = Move(context, peer, theirs, now)
         state.move.wake(state.configuration, now)
 
@@ -160,12 +160,12 @@ def on_new_cluster_forced(
 def on_join_reply(parts: Parts, state: Membership, reply: JoinReply, token: Token, now: float) -> None:
     move = state.move
     if move is not None and move.arrival is None and reply.cluster_id in (None, move.target.cluster_id):
-        move.follow(move.attempt.replied(reply, now))
+        move.follow(move.attempt.on_replied(reply, now))
 
 
 def on_admitted(parts: Parts, state: Membership, admitted: Admitted, token: Token, now: float) -> None:
     if state.move is not None and state.is_moving_to(admitted.cluster_id) and not state.has_arrived:
-        state.move.attempt.admitted(admitted, now)
+        state.move.attempt.on_admitted(admitted, now)
 
 
 def on_arrival(parts: Parts, state: Membership, move: Move, snapshot: Snapshot, now: float) -> None:
@@ -233,7 +233,7 @@ def on_leaving(parts: Parts, state: Membership, leaving: Leaving, token: Token, 
 def on_joiner_unreachable(
     parts: Parts, state: Membership, message: JoinerUnreachable, token: Token, now: float
 ) -> None:
-    parts.join_handler.unreached(message)
+    parts.join_handler.on_unreached(message)
 
 
 def on_restarted(parts: Parts, state: Membership, restarted: Restarted, token: Token, now: float) -> None:

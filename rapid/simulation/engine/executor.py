@@ -144,7 +144,7 @@ class Executor:
         (process.refusals if refused else process.unsent).discard(host)
         now = self._scheduler.now
         self._trace.mix(now, process.number, number, -1 if refused else -2)
-        process.node.send_failed(host.endpoint, process.clock(now), refused=refused)
+        process.node.on_send_failed(host.endpoint, process.clock(now), refused=refused)
         self.carry_out(process)
 
     def _defer(self, process: Process, handler: Callable[..., None], *arguments: object) -> None:
@@ -248,7 +248,7 @@ class Executor:
                 process.host.disk = output.state
             elif isinstance(output, Discover):
                 if process.has_discovery:
-                    node.discovered(process.seeds, process.clock(self._scheduler.now))
+                    node.on_discovered(process.seeds, process.clock(self._scheduler.now))
             elif isinstance(output, HealthCheckRequest):
                 self._check_health(process, output)
             elif isinstance(output, Notify):
@@ -315,7 +315,7 @@ class Executor:
         self._scheduler.changed = True
         if process.alive and not process.paused:
             member, clock = request.member, process.clock(self._scheduler.now)
-            process.node.health_checked(member.endpoint, member.node_id, request.sequence, passed, clock)
+            process.node.on_health_checked(member.endpoint, member.node_id, request.sequence, passed, clock)
             self.carry_out(process)
 
     def _notify(self, process: Process, event: Event) -> None:

@@ -73,7 +73,7 @@ class Launcher:
             # the start's metadata differ from the stored ones, which requests an update
             if node.wanted is not None:
                 self._invariants.asked(host.endpoint, node.wanted.metadata)
-            node.discovered(seeds or (host.endpoint,), clock)
+            node.on_discovered(seeds or (host.endpoint,), clock)
             process.node_id = node.node_id
             self._population.record(process, node.node_id)
         elif seeds:

@@ -117,7 +117,7 @@ class Application:
                 lost = ownership.follow(view.cluster_id, view.version, items, now, skipped=unseen)
                 self._view = view
             case LeaseRenewed():
-                ownership.renewed(event.cluster_id, event.version, event.until, settled=event.settled)
+                ownership.on_renewed(event.cluster_id, event.version, event.until, settled=event.settled)
             case Evicted():
                 self._view = None
                 lost = ownership.lose_all()

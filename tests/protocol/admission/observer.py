@@ -84,7 +84,7 @@ class Observer:
 
     def answers(self, member: Member = JOINER) -> None:
         """The joiner answers its probe."""
-        self.handler.answered(member.endpoint, member.node_id, self.now)
+        self.handler.on_answered(member.endpoint, member.node_id, self.now)
 
     def give_up(self, member: Member = JOINER, token: str | None = TOKEN) -> None:
         leaving = Leaving(member.endpoint, member.node_id, CLUSTER, self.view.version)

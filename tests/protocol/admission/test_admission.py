@@ -88,10 +88,10 @@ def test_a_relay_tells_a_joiner_which_observer_does_not_reach_it(reason: AlertRe
     observer = Observer()
     observer.observe(relay=True)
     observer.said()
-    observer.handler.unreached(JoinerUnreachable(at(1), JOINER.endpoint, JOINER.node_id, reason))
+    observer.handler.on_unreached(JoinerUnreachable(at(1), JOINER.endpoint, JOINER.node_id, reason))
     refused = observer.refusal(JoinStatus.UNREACHABLE, detail, observers=(at(1),))
     assert observer.said() == [(TOKEN, refused)]
-    observer.handler.unreached(JoinerUnreachable(at(1), JOINER.endpoint, AGAIN.node_id, reason))
+    observer.handler.on_unreached(JoinerUnreachable(at(1), JOINER.endpoint, AGAIN.node_id, reason))
     assert observer.context.outbox.drain() == [Notify(Rejected("unknown_relayed_joiner", at(1)))]
 
 

@@ -37,7 +37,7 @@ class Process:
         if others:
             self.enter(Configuration.of(CLUSTER, 7, [self.context.member, *others], 10))
         for number in range(crowd):
-            self.bulk.asked(request(number), f"asked {number}", 1.0)
+            self.bulk.on_asked(request(number), f"asked {number}", 1.0)
 
     def enter(self, view, cut=None, now=0.0):
         self.view = view
@@ -68,7 +68,7 @@ class Process:
         return self.bulk.enlist(asked, f"to {member.endpoint.port}", 1.0)
 
     def answer(self, number, now=1.1):
-        self.bulk.answered(joiner(number).endpoint, joiner(number).node_id, now)
+        self.bulk.on_answered(joiner(number).endpoint, joiner(number).node_id, now)
 
     def tell(self, sender, *numbers, verified=True, version=7, checked=False, now=1.1):
         members = tuple(map(joiner, numbers))
@@ -220,14 +220,14 @@ def test_a_ward_needs_the_health_check_of_the_member_or_of_its_sponsor():
     process.tell(joiner(0), 50, checked=True)
     process.tell(joiner(0), 51)
     assert process.probed() == [51]
-    process.bulk.health_checked(joiner(0).endpoint, joiner(0).node_id, True, 1.1)
+    process.bulk.on_health_checked(joiner(0).endpoint, joiner(0).node_id, True, 1.1)
     process.run(1.2)
     assert [one.message.members for one in process.sent(Joiners)] == [(joiner(0), joiner(50))]
 
 
 def test_a_ward_is_told_that_its_host_refused_the_connection():
     process = verifying(LAST)
-    process.bulk.refused(joiner(0).endpoint)
+    process.bulk.on_refused(joiner(0).endpoint)
     process.run()
     [reply] = process.sent(JoinReply)
     assert (reply.token, reply.message.detail) == ("to 0", "its host refused the connection")

@@ -46,7 +46,7 @@ def test_the_hold_is_short_for_one_joiner_and_long_while_another_is_expected():
 
 def test_a_large_crowd_and_lag_lengthen_the_quiet_time():
     lag = TimerLag(1.0)
-    lag.called(0.0, 0.5)
+    lag.on_called(0.0, 0.5)
     assert new_intake(lag).quiet_time(2000, 0.5) == pytest.approx(0.3 + 0.5)
 
 

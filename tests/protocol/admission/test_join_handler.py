@@ -179,7 +179,7 @@ def pass_on_a_refusal(observer: Observer) -> None:
     observer.observe(token=None, relay=True)
     observer.said()
     unreached = JoinerUnreachable(at(1), JOINER.endpoint, JOINER.node_id, AlertReason.SILENT)
-    observer.handler.unreached(unreached)
+    observer.handler.on_unreached(unreached)
 
 
 def release_one_that_gives_up(observer: Observer) -> None:
@@ -252,12 +252,12 @@ def test_a_joiner_learns_why_its_observer_does_not_report_it(reason: AlertReason
     observer = Observer(checks=True)
     observer.observe()
     if reason is AlertReason.REFUSED:
-        observer.handler.refused(JOINER.endpoint)
+        observer.handler.on_refused(JOINER.endpoint)
     if reason is AlertReason.UNHEALTHY:
         observer.answers()
         asked = [o for o in observer.context.outbox.drain() if isinstance(o, HealthCheckRequest)]
         assert asked == [HealthCheckRequest(JOINER, 0)]
-        observer.handler.health_checked(JOINER.endpoint, JOINER.node_id, passed=False, now=observer.now)
+        observer.handler.on_health_checked(JOINER.endpoint, JOINER.node_id, passed=False, now=observer.now)
     else:
         observer.silence()
     refused = observer.refusal(JoinStatus.UNREACHABLE, detail, observers=(at(0),))
@@ -271,7 +271,7 @@ def test_a_joiner_that_the_application_finds_healthy_is_reported() -> None:
     observer.observe()
     observer.answers()
     assert observer.reported() == []
-    observer.handler.health_checked(JOINER.endpoint, JOINER.node_id, passed=True, now=observer.now)
+    observer.handler.on_health_checked(JOINER.endpoint, JOINER.node_id, passed=True, now=observer.now)
     assert observer.reported() == [Alert(at(0), JOINER, Status.UP, observer.rings())]
 
 
@@ -453,7 +453,7 @@ def test_a_crowd_is_verified_by_its_seed_instead_of_by_observers() -> None:
         seed.handler.wake(seed.now + 0.05)
     assert seed.probed() == [member.endpoint for member in crowd[:2]]
     seed.answers(crowd[0])
-    seed.handler.refused(crowd[1].endpoint)
+    seed.handler.on_refused(crowd[1].endpoint)
     seed.silence()
     refusals = [(token, message.detail) for token, message in seed.said() if isinstance(message, JoinReply)]
     assert refusals == [("to 1", "its host refused the connection")]

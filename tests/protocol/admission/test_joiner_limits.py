@@ -154,9 +154,9 @@ def test_many_processes_at_one_address_cause_few_probes() -> None:
     assert len(door.admission._heap) == 1
     door.wake(door.admission.due)
     assert door.probed == [processes[0], processes[-1]]
-    door.follow(door.admission.answered(at(9), processes[0].node_id, 0.0))
+    door.follow(door.admission.on_answered(at(9), processes[0].node_id, 0.0))
     assert not door.reached
-    door.follow(door.admission.answered(at(9), processes[-1].node_id, 0.0))
+    door.follow(door.admission.on_answered(at(9), processes[-1].node_id, 0.0))
     assert door.reached == [processes[-1]]
 
 
@@ -178,7 +178,7 @@ def test_ten_thousand_joiners_are_observed_in_time_that_grows_with_their_number(
     for number, joiner in enumerate(joiners):
         assert door.knock(joiner, number * 1e-6)
     for joiner in joiners:
-        door.follow(door.admission.answered(joiner.endpoint, joiner.node_id, 0.1))
+        door.follow(door.admission.on_answered(joiner.endpoint, joiner.node_id, 0.1))
     assert door.reached == joiners
     assert next(pops) <= 10_000
 
@@ -245,7 +245,7 @@ def test_joiners_are_probed_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch) -> 
         assert door.knock(joiner, 0.0)
     assert door.probed == joiners[:3]
     assert door.admission.expects_more
-    door.follow(door.admission.answered(joiners[1].endpoint, joiners[1].node_id, 0.1))
+    door.follow(door.admission.on_answered(joiners[1].endpoint, joiners[1].node_id, 0.1))
     door.wake(0.1)
     assert door.probed == joiners[:4]
     while door.admission.due < inf:
@@ -261,9 +261,9 @@ def test_a_joiner_that_answers_before_its_turn_is_let_in(monkeypatch: pytest.Mon
     door = Door()
     for number in range(2):
         door.knock(named(number), 0.0)
-    door.follow(door.admission.answered(named(1).endpoint, named(1).node_id, 0.1))
+    door.follow(door.admission.on_answered(named(1).endpoint, named(1).node_id, 0.1))
     assert door.reached == [named(1)]
-    door.follow(door.admission.answered(named(0).endpoint, named(0).node_id, 0.1))
+    door.follow(door.admission.on_answered(named(0).endpoint, named(0).node_id, 0.1))
     while door.admission.due < inf:
         door.wake(door.admission.due)
     assert door.probed == [named(0)]

@@ -72,10 +72,10 @@ class Door:
         self.follow(self.admission.wake(now))
 
     def answer(self, member: Member, now: float = 0.0) -> None:
-        self.follow(self.admission.answered(member.endpoint, member.node_id, now))
+        self.follow(self.admission.on_answered(member.endpoint, member.node_id, now))
 
     def pass_(self, member: Member, passed: bool, now: float = 0.0) -> None:
-        self.follow(self.admission.health_checked(member.endpoint, member.node_id, passed, now))
+        self.follow(self.admission.on_health_checked(member.endpoint, member.node_id, passed, now))
 
     def give_up(self) -> None:
         """Let the time pass in which joiners may answer."""
@@ -148,10 +148,10 @@ def test_joiners_that_time_out_together_are_given_up_together() -> None:
 
 def test_a_joiner_is_given_up_with_the_reason() -> None:
     door = Door()
-    door.admission.refused(JOINER.endpoint)
+    door.admission.on_refused(JOINER.endpoint)
     door.admit()
     door.admit(OTHER)
-    door.admission.refused(JOINER.endpoint)
+    door.admission.on_refused(JOINER.endpoint)
     door.give_up()
     assert door.gone == [(JOINER, AlertReason.REFUSED), (OTHER, AlertReason.SILENT)]
 
@@ -220,7 +220,7 @@ def test_a_later_process_at_an_address_replaces_the_earlier_joiner() -> None:
     door.admit(token="old", relay=at(8))
     door.answer(JOINER)
     door.pass_(JOINER, True)
-    door.admission.refused(JOINER.endpoint)
+    door.admission.on_refused(JOINER.endpoint)
     door.admit(AGAIN, now=1.0, version=2)
     assert door.probed == [JOINER, AGAIN]
     door.answer(JOINER)
@@ -236,7 +236,7 @@ def test_a_later_process_at_an_address_has_all_its_probes_and_its_own_reason() -
     door.admit()
     for _ in range(ATTEMPTS - 1):
         door.wake(door.admission.due)
-    door.admission.refused(JOINER.endpoint)
+    door.admission.on_refused(JOINER.endpoint)
     door.admit(AGAIN, now=door.admission.due - 0.1)
     assert AGAIN not in door.probed, "it is probed when the earlier would be"
     for _ in range(ATTEMPTS):

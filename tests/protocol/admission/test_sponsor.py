@@ -33,7 +33,7 @@ class Seed:
         return [one.to.port for one in self.drain() if isinstance(one, Send) and type(one.message) is Probe]
 
     def answer(self, number, now=1.1):
-        self.sponsor.answered(joiner(number).endpoint, joiner(number).node_id, now)
+        self.sponsor.on_answered(joiner(number).endpoint, joiner(number).node_id, now)
 
     def report(self, sponsor, reached, *, checked=False):
         ward = self.sponsor.cohort.find(joiner(sponsor))
@@ -85,7 +85,7 @@ def test_a_seed_with_a_health_check_repeats_what_a_sponsor_has_not_checked(check
     assert seed.probed() == [0]
     seed.answer(0)
     assert (seed.drain(), seed.sponsor.verified) == ([HealthCheckRequest(joiner(0), 0)], [])
-    seed.sponsor.health_checked(joiner(0).endpoint, joiner(0).node_id, True, 1.1)
+    seed.sponsor.on_health_checked(joiner(0).endpoint, joiner(0).node_id, True, 1.1)
     seed.report(0, [joiner(1)], checked=checked)
     assert seed.probed() == ([] if checked else [1])
     assert seed.sponsor.verified == [joiner(0), joiner(1)][: 1 + checked]
@@ -110,7 +110,7 @@ def test_unreachable_joiners_are_dropped_and_told_why_if_they_asked():
     seed = Seed(1)
     seed.sponsor.adopt([joiner(1)], 1.0)
     seed.sponsor.wake(1.05)
-    seed.sponsor.refused(joiner(0).endpoint)
+    seed.sponsor.on_refused(joiner(0).endpoint)
     seed.run()
     why = "its host refused the connection"
     reply = JoinReply(ME, JoinStatus.UNREACHABLE, CLUSTER, 7, (ME,), why, seed.context.node_id)

@@ -61,14 +61,14 @@ def test_the_failed_health_checks_of_one_observer_remove_nobody(monkeypatch: pyt
     one = nodes[3]
     watched = Counter(view(one).subjects(at(3)))
     subject = next(endpoint for endpoint, rings in watched.items() if rings == 1)
-    checked, denied = one.health_checked, 0
+    checked, denied = one.on_health_checked, 0
 
     def deny(endpoint: Endpoint, node_id: NodeId, sequence: int, passed: bool, now: float) -> None:
         nonlocal denied
         denied += endpoint == subject
         checked(endpoint, node_id, sequence, endpoint != subject, now)
 
-    monkeypatch.setattr(one, "health_checked", deny)
+    monkeypatch.setattr(one, "on_health_checked", deny)
     net.run(30.0)
     assert denied > 20
     assert agree(nodes, 30)

@@ -258,7 +258,7 @@ def drawn(size: int, answers: Sequence[bool]) -> bool | None:
     for at, answered in enumerate(answers):
         asked = sync.draw((), float(at))
         if answered and asked is not None:
-            sync.heard(asked)
+            sync.on_heard(asked)
     return sync.majority
 
 

@@ -435,7 +435,7 @@ def test_the_last_of_many_coordinators_wait_for_random_times_and_not_one_after_t
 def test_a_busy_voter_leaves_those_before_it_more_time() -> None:
     """Their messages take as long to arrive."""
     voter = Voter(place=2)
-    voter.context.lag.called(-0.1, 0.0)
+    voter.context.lag.on_called(-0.1, 0.0)
     voter.agreement.propose(JOIN, 0.0)
     earliest = TIMEOUT + 2 * (STAGGER + PAUSE_PER_LAG * 0.1)
     assert earliest <= voter.agreement.due <= earliest + STAGGER
@@ -502,7 +502,7 @@ def test_a_cut_that_removes_more_voters_than_the_fast_round_tolerates_needs_a_cl
 
 def test_a_busy_voter_leaves_the_first_coordinator_more_time() -> None:
     voter = Voter(place=1)
-    voter.context.lag.called(4.9, 5.0)
+    voter.context.lag.on_called(4.9, 5.0)
     split = (Vote(FAST, JOIN.digest, bits(0, 2)), Vote(FAST, OTHER.digest, bits(3, 4)))
     voter.hears(5.0, proposals=(JOIN, OTHER), votes=split)
     assert voter.agreement.due == pytest.approx(5.0 + STAGGER + PAUSE_PER_LAG * 0.1)

@@ -194,7 +194,7 @@ def test_a_proposal_spreads_with_its_own_alerts_and_the_rest_goes_to_the_parent(
 
 def test_a_busy_member_gathers_and_waits_longer():
     member = Proband()
-    member.context.lag.called(0.9, 1.0)
+    member.context.lag.on_called(0.9, 1.0)
     member.receive(1.0, alerts=(down(member.others[0]),))
     assert [at for at, _, _ in member.run(6.0)][:2] == [1.105, 5.4]
 

@@ -22,7 +22,7 @@ def voter_of(voters):
     """Return the first of these voters, after a request to leave. One more member does not vote."""
     members = [*map(named, range(voters)), replace(named(WORKER), votes=False)]
     departures = Departures(Configuration.of(HERE, 7, members, LAN.k), named(0).endpoint, LAN)
-    departures.requested()
+    departures.on_requested()
     return departures
 
 
@@ -32,9 +32,9 @@ def test_a_departure_waits_for_a_majority_of_the_staying_voters(cut, voters, nee
     departures = voter_of(voters)
     for number in range(2, 2 + needed):
         assert not departures.permit(cut, 1.0)
-        assert not departures.heard(named(1).endpoint), "the departing voter proves nothing"
-        assert departures.heard(named(number).endpoint)
-        departures.requested()
+        assert not departures.on_heard(named(1).endpoint), "the departing voter proves nothing"
+        assert departures.on_heard(named(number).endpoint)
+        departures.on_requested()
     assert departures.permit(cut, 1.0)
     assert departures.due == inf
 
@@ -63,7 +63,7 @@ def test_only_a_new_voter_stands_in_for_a_silent_one(more):
 
 def test_a_message_from_before_the_request_proves_nothing():
     departures = Departures(Configuration.of(HERE, 7, map(named, range(3)), LAN.k), named(0).endpoint, LAN)
-    departures.heard(named(2).endpoint)
+    departures.on_heard(named(2).endpoint)
     assert not departures.permit(LEAVE, 1.0)
     assert departures.wake(departures.due) == [named(2).endpoint]
 
@@ -88,5 +88,5 @@ def test_the_only_voter_leaves_at_once_and_a_voter_waits_for_its_only_successor(
     assert voter_of(1).permit(mine, 1.0)
     departures = voter_of(2)
     assert not departures.permit(mine, 1.0)
-    departures.heard(named(1).endpoint)
+    departures.on_heard(named(1).endpoint)
     assert departures.permit(mine, 1.0)

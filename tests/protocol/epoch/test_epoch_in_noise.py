@@ -26,7 +26,7 @@ def with_unstable_subject(*, noisy, misses=0, status=Status.DOWN, level=4):
     links.watch((), [at(subject), at(99)])
     for _ in range(2 * noisy):
         links.record(at(99), 0.0, answered=False)
-    links.heard(at(99 if noisy else subject), 0.0, resent=True)
+    links.on_heard(at(99 if noisy else subject), 0.0, resent=True)
     for _ in range(misses):
         links.record(at(subject), 0.0, answered=False)
     rings = sum(others_than(alone.rings(subject))[:5])
@@ -39,7 +39,7 @@ def add_noise(alone):
     links.watch((), [at(99)])
     for _ in range(2):
         links.record(at(99), 0.0, answered=False)
-    links.heard(at(99), 0.0, resent=True)
+    links.on_heard(at(99), 0.0, resent=True)
 
 
 def own_alerts(alone):

@@ -372,7 +372,7 @@ def test_after_the_first_batches_all_entries_wait_for_the_interval() -> None:
 
 def test_a_member_that_lags_still_sends() -> None:
     log = Log(at(1))
-    log.lag.called(0.0, 0.04)
+    log.lag.on_called(0.0, 0.04)
     log.gossip.append(Vote(FAST, DIGEST, 1), None, 0.04)
     log.gossip.wake(0.04)
     assert len(log.sent) == 1
@@ -407,7 +407,7 @@ def test_a_member_that_lags_makes_longer_pauses(fact: GossipEntry, times: int) -
     log = Log(at(1)).after_quick_batches()
     log.gossip.append(Vote(FAST, DIGEST, 1), None, 8.0)
     log.gossip.wake(8.0)
-    log.lag.called(8.0, 8.04)
+    log.lag.on_called(8.0, 8.04)
     log.gossip.append(fact, None, 8.04)
     assert log.gossip.due == pytest.approx(8.0 + times * 0.04)
 

@@ -50,7 +50,7 @@ class Checked:
                 self.exchanged.append((now, drawn))
                 probed.append(drawn)
             for endpoint in self.alive.intersection(probed):
-                check.heard(endpoint, now)
+                check.on_heard(endpoint, now)
             check.look(now)
 
     def report(self, *endpoints: Endpoint) -> None:
@@ -81,7 +81,7 @@ def test_after_a_classic_round_state_is_exchanged_and_no_answer_is_needed() -> N
 def test_a_busy_member_exchanges_state_less_often() -> None:
     checked = Checked()
     checked.check.classic_round(5.0)
-    checked.lag.called(5.9, 6.0)
+    checked.lag.on_called(5.9, 6.0)
     checked.run(8.0)
     assert [when for when, _ in checked.exchanged] == pytest.approx([6.0, 8.0])
 
@@ -162,7 +162,7 @@ def test_silent_members_change_nothing_once_the_quorum_is_lost() -> None:
 def test_a_proposal_that_is_not_decided_in_time_loses_the_quorum_and_no_answer_restores_it() -> None:
     checked = Checked(alive=9)
     checked.check.doubt(0.0)
-    checked.check.proposed(4.0)
+    checked.check.on_proposed(4.0)
     checked.run(4.0 + TIMEOUT - 0.1)
     assert not checked.check.lost
     checked.run(4.0 + TIMEOUT)
@@ -174,7 +174,7 @@ def test_a_proposal_that_is_not_decided_in_time_loses_the_quorum_and_no_answer_r
 def test_a_proposal_leaves_an_earlier_check_its_time() -> None:
     checked = Checked()
     checked.check.doubt(0.0)
-    checked.check.proposed(TIMEOUT - 1.0)
+    checked.check.on_proposed(TIMEOUT - 1.0)
     checked.run(TIMEOUT)
     assert checked.check.lost
 
@@ -184,7 +184,7 @@ def test_answers_do_not_restore_the_quorum_while_a_proposal_is_undecided() -> No
     checked.check.doubt(0.0)
     checked.run(TIMEOUT)
     checked.alive = set(checked.others)
-    checked.check.proposed(TIMEOUT + 0.5)
+    checked.check.on_proposed(TIMEOUT + 0.5)
     checked.run(2 * TIMEOUT + 0.4)
     assert checked.check.lost
 
@@ -201,7 +201,7 @@ def test_a_restarted_member_waits_for_a_majority() -> None:
     everybody = frozenset(checked.others)
     assert checked.probed == [(2.0 + pause * LAN.probe_timeout, everybody) for pause in range(3)]
     assert checked.check.lost, "four answer, and with itself that is half of ten"
-    checked.check.heard(checked.others[8], 4.1)
+    checked.check.on_heard(checked.others[8], 4.1)
     assert not checked.check.lost
     assert not checked.check.awaits_majority
     assert checked.check.due == inf
@@ -227,7 +227,7 @@ def test_of_many_voters_others_are_asked_when_too_few_have_answered() -> None:
 def test_a_proposal_has_its_time_from_when_a_majority_is_reached() -> None:
     checked = Checked()
     checked.check.await_majority(0.0)
-    checked.check.proposed(1.0)
+    checked.check.on_proposed(1.0)
     checked.run(30.0)
     checked.alive = set(checked.others)
     checked.run(31.0)
@@ -246,7 +246,7 @@ def test_a_doubt_while_a_majority_is_awaited_is_looked_into_afterwards() -> None
     checked.run(2.0)
     assert checked.exchanged
     for endpoint in checked.others:
-        checked.check.heard(endpoint, 2.0)
+        checked.check.on_heard(endpoint, 2.0)
     assert not checked.check.lost
     checked.run(2.0 + TIMEOUT)
     assert checked.check.lost, "nobody has answered since"
@@ -258,7 +258,7 @@ def test_a_doubt_while_a_majority_is_awaited_is_looked_into_afterwards() -> None
 def test_one_voter_that_has_ended_does_not_restore_a_lost_quorum() -> None:
     checked = Checked()
     checked.check.unreachable(checked.others, 0.0)
-    checked.check.replaced(checked.others[0], OTHER, checked.check.number, 1.0)
+    checked.check.on_replaced(checked.others[0], OTHER, checked.check.number, 1.0)
     assert checked.check.lost
 
 
@@ -266,15 +266,15 @@ def test_another_process_at_a_voters_address_is_probed_before_it_counts() -> Non
     """Anyone can send an acknowledgement."""
     checked = Checked(3)
     for endpoint in checked.others:
-        checked.check.replaced(endpoint, OTHER, 0, 1.0)
-        checked.check.replaced(endpoint, OTHER, 12345, 1.0)
+        checked.check.on_replaced(endpoint, OTHER, 0, 1.0)
+        checked.check.on_replaced(endpoint, OTHER, 12345, 1.0)
     checked.run(1.0)
     assert checked.probed == [(1.0, frozenset(checked.others))]
     assert not checked.check.cluster_ended
     assert not checked.check.lost
     for number, endpoint in enumerate(checked.others):
         assert not checked.check.cluster_ended
-        checked.check.replaced(endpoint, OTHER, checked.check.number, 1.5 + number)
+        checked.check.on_replaced(endpoint, OTHER, checked.check.number, 1.5 + number)
     assert checked.check.cluster_ended
     assert checked.check.lost
 
@@ -293,7 +293,7 @@ def test_the_number_of_the_probes_cannot_be_guessed() -> None:
 def test_when_a_voter_has_ended_those_that_seem_to_have_failed_are_probed() -> None:
     checked = Checked()
     checked.report(*checked.others[:4])
-    checked.check.replaced(checked.others[0], OTHER, checked.check.number, 1.0)
+    checked.check.on_replaced(checked.others[0], OTHER, checked.check.number, 1.0)
     checked.run(1.0 + LAN.probe_timeout)
     checked.run(1.0 + 2 * LAN.probe_timeout)
     failing = frozenset(checked.others[1:4])
@@ -306,12 +306,12 @@ def test_answers_that_tell_nothing_new_are_ignored(case: str) -> None:
     member = checked.view.member(at(1))
     assert member is not None
     if case == "known to have ended":
-        checked.check.replaced(at(1), OTHER, checked.check.number, 0.0)
+        checked.check.on_replaced(at(1), OTHER, checked.check.number, 0.0)
     due = checked.check.due
     if case == "no voter":
-        checked.check.replaced(at(77), OTHER, 0, 0.0)
+        checked.check.on_replaced(at(77), OTHER, 0, 0.0)
     else:
-        checked.check.replaced(at(1), member.node_id if case == "the voter itself" else OTHER, 0, 0.0)
+        checked.check.on_replaced(at(1), member.node_id if case == "the voter itself" else OTHER, 0, 0.0)
     assert checked.check.due == due
 
 
@@ -319,7 +319,7 @@ def test_the_proven_end_of_half_of_the_voters_ends_the_cluster() -> None:
     checked = Checked(4)
     check = checked.check
     for number, has_ended in ((1, False), (2, True)):
-        check.ended({checked.view.member(at(number)).node_id})
+        check.on_ended({checked.view.member(at(number)).node_id})
         assert (check.cluster_ended, check.lost) == (has_ended, has_ended)
     check.doubt(1.0)
     check.confirm(2.0)
@@ -329,7 +329,7 @@ def test_the_proven_end_of_half_of_the_voters_ends_the_cluster() -> None:
 def test_the_end_of_one_voter_does_not_restore_the_quorum() -> None:
     check = Checked().check
     check.await_majority(0.0)
-    check.ended({OTHER})
+    check.on_ended({OTHER})
     check.confirm(1.0)
     assert check.lost
 
@@ -340,7 +340,7 @@ def test_a_voter_that_was_asked_is_silent_until_it_answers() -> None:
     checked.run(2 * LAN.probe_interval)
     assert checked.check.silent == {voter: when for when, voter in checked.exchanged} != {}
     for _, voter in checked.exchanged:
-        checked.check.told(voter, 3.0, lost=False)
+        checked.check.on_told(voter, 3.0, lost=False)
     assert not checked.check.silent
 
 
@@ -368,15 +368,15 @@ def test_a_lease_restores_the_quorum_of_a_non_voter_and_starts_no_check() -> Non
 
 def test_a_non_voter_ends_its_backoff_when_a_peer_has_regained_the_quorum() -> None:
     checked = Checked(votes=False)
-    checked.check.told(at(1), 0.0, lost=True)
+    checked.check.on_told(at(1), 0.0, lost=True)
     checked.run(4 * TIMEOUT)
     while checked.check.due < checked.exchanged[-1][0] + 2 * LAN.probe_interval:
         checked.run(checked.check.due)
     now, due = checked.exchanged[-1][0], checked.check.due
     assert checked.check.lost
-    checked.check.told(at(2), now, lost=False)
+    checked.check.on_told(at(2), now, lost=False)
     assert checked.check.due == due, "that one has never doubted"
-    checked.check.told(at(1), now, lost=False)
+    checked.check.on_told(at(1), now, lost=False)
     assert checked.check.due == now + LAN.probe_interval
 
 
@@ -392,10 +392,10 @@ def test_a_voter_without_a_quorum_asks_less_often() -> None:
 
 
 def timeouts_until_lost(checked, cut, answering):
-    checked.check.proposed(0.0, cut)
+    checked.check.on_proposed(0.0, cut)
     for timeouts in range(1, 2 * PATIENCE):
         for voter in answering:
-            checked.check.answered(voter)
+            checked.check.on_answered(voter)
         checked.run(timeouts * TIMEOUT)
         if checked.check.lost:
             break
@@ -410,8 +410,8 @@ def test_an_undecided_proposal_is_no_lost_quorum_while_a_majority_answers(answer
 
 def test_answers_count_for_one_timeout() -> None:
     checked = Checked(3)
-    checked.check.proposed(0.0, Cut.of())
-    checked.check.answered(at(1))
+    checked.check.on_proposed(0.0, Cut.of())
+    checked.check.on_answered(at(1))
     checked.run(2 * TIMEOUT - 0.1)
     assert not checked.check.lost
     checked.run(2 * TIMEOUT)

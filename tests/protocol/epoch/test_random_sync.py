@@ -104,7 +104,7 @@ def test_failing_members_are_not_drawn_and_without_others_the_sync_ends() -> Non
 def test_answers_from_fewer_than_a_third_count_as_silence(heard: int, silence: bool) -> None:
     drawer = Drawer()
     for endpoint in drawer.draw(9)[:heard]:
-        drawer.sync.heard(endpoint)
+        drawer.sync.on_heard(endpoint)
     assert drawer.sync.silence is silence
 
 
@@ -126,16 +126,16 @@ def test_a_sample_tells_of_a_majority_only_when_it_is_clear(
     """Of 41 members: all others are counted, with this one; of a sample the margin is twice its deviation."""
     drawer = Drawer(41)
     for endpoint in drawer.draw(drawn)[:answered]:
-        drawer.sync.heard(endpoint)
+        drawer.sync.on_heard(endpoint)
     assert drawer.sync.majority is majority
 
 
 def test_only_answers_of_recently_drawn_members_count() -> None:
     drawer = Drawer()
-    drawer.sync.heard(drawer.others[0])
+    drawer.sync.on_heard(drawer.others[0])
     assert drawer.sync.silence
     for endpoint in drawer.draw(9):
-        drawer.sync.heard(endpoint)
+        drawer.sync.on_heard(endpoint)
     assert not drawer.sync.silence
     drawer.sync.forget()
     assert drawer.sync.silence
@@ -147,7 +147,7 @@ def test_a_sample_has_sixteen_members_and_is_drawn_again_until_it_is_forgotten()
     assert len(set(sample)) == 16
     assert set(sample) <= set(drawer.others)
     for endpoint in sample:
-        drawer.sync.heard(endpoint)
+        drawer.sync.on_heard(endpoint)
     assert drawer.sync.majority
     assert drawer.sync.draw_sample() == sample
     assert drawer.sync.silence, "only answers since the last draw count"

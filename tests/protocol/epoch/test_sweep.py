@@ -119,7 +119,7 @@ def test_those_that_have_lost_several_observers_are_probed_as_well(answers: bool
     sweeper.run(LAN.probe_interval)
     assert {endpoint for _, endpoint in sweeper.probed} == reported
     for endpoint in reported if answers else ():
-        sweeper.sweep.heard(endpoint, LAN.probe_interval)
+        sweeper.sweep.on_heard(endpoint, LAN.probe_interval)
     sweeper.run(LAN.probe_interval + LAN.probe_timeout / 2)
     lost = {one: sum(map(sweeper.view.observers(one).count, reported)) for one in sweeper.view.endpoints}
     assert {LAN.l - 1, LAN.l} <= {count for one, count in lost.items() if one not in (at(0), *reported)}
@@ -130,7 +130,7 @@ def test_those_that_have_lost_several_observers_are_probed_as_well(answers: bool
 def test_a_member_that_has_just_been_heard_is_not_probed() -> None:
     sweeper = Sweeper()
     sweeper.report(7)
-    assert not sweeper.sweep.heard(at(7), 0.5)
+    assert not sweeper.sweep.on_heard(at(7), 0.5)
     sweeper.run(1.5)
     assert not sweeper.times(7)
     sweeper.run(2.0)
@@ -141,8 +141,8 @@ def test_a_silent_member_that_answers_again_is_reported_once_and_may_be_lost_aga
     sweeper = Sweeper()
     sweeper.report(7)
     sweeper.run(3.0)
-    assert sweeper.sweep.heard(at(7), 3.0)
-    assert not sweeper.sweep.heard(at(7), 3.1)
+    assert sweeper.sweep.on_heard(at(7), 3.0)
+    assert not sweeper.sweep.on_heard(at(7), 3.1)
     assert sweeper.sweep.revisions[at(7)] == 1
     assert at(7) not in sweeper.sweep.unreachable
     sweeper.run(5.0)
@@ -156,11 +156,11 @@ def test_once_all_is_known_only_the_silent_members_are_probed() -> None:
     sweeper = Sweeper()
     sweeper.report(7)
     for number in (1, 2, 3, 4, 5, 6, 8, 9):
-        sweeper.sweep.heard(at(number), 0.9)
+        sweeper.sweep.on_heard(at(number), 0.9)
     for _ in range(40):
         sweeper.run(sweeper.sweep.due)
         for number in (1, 2, 3, 4, 5, 6, 8, 9):
-            sweeper.sweep.heard(at(number), sweeper.sweep.due)
+            sweeper.sweep.on_heard(at(number), sweeper.sweep.due)
     late = [(when, endpoint) for when, endpoint in sweeper.probed if when > 6.0]
     assert {endpoint for _, endpoint in late} == {at(7)}
     assert late[-1][0] - late[-2][0] == pytest.approx(LAN.quorum_timeout / 3), "it has backed off"
@@ -172,7 +172,7 @@ def test_the_sweep_ends_when_everybody_answers_and_begins_again_with_other_repor
     for _ in range(20):
         sweeper.run(min(sweeper.sweep.due, 60.0))
         for number in range(1, 10):
-            sweeper.sweep.heard(at(number), min(sweeper.sweep.due, 60.0))
+            sweeper.sweep.on_heard(at(number), min(sweeper.sweep.due, 60.0))
     assert sweeper.sweep.due == inf
     assert not sweeper.silent
     sweeper.report(7, now=60.0)
@@ -186,4 +186,4 @@ def test_a_proposal_ends_the_sweep() -> None:
     sweeper.report(7)
     sweeper.sweep.end()
     assert sweeper.sweep.due == inf
-    assert not sweeper.sweep.heard(at(7), 5.0)
+    assert not sweeper.sweep.on_heard(at(7), 5.0)

@@ -65,8 +65,8 @@ def test_silent_members_are_probed_at_a_slower_pace_until_they_answer() -> None:
     voter = Voter()
     assert voter.rounds(2 * ROUNDS + 1)[-1] == (SUSPECTS, set())
     assert voter.sweep.due == voter.now + LAN.probe_interval
-    assert all(voter.sweep.heard(endpoint, voter.now) for endpoint in SUSPECTS)
-    assert not voter.sweep.heard(FAILED, voter.now), "that is reported once"
+    assert all(voter.sweep.on_heard(endpoint, voter.now) for endpoint in SUSPECTS)
+    assert not voter.sweep.on_heard(FAILED, voter.now), "that is reported once"
     assert voter.rounds(1) == [(set(), set())]
     assert voter.sweep.due == inf
 
@@ -74,7 +74,7 @@ def test_silent_members_are_probed_at_a_slower_pace_until_they_answer() -> None:
 def test_a_member_that_was_heard_has_a_pause_and_then_all_of_its_probes_again() -> None:
     voter = Voter()
     voter.rounds(ROUNDS)
-    assert not voter.sweep.heard(FAILED, voter.now)
+    assert not voter.sweep.on_heard(FAILED, voter.now)
     voter.sweep.begin([FAILED, at(0)], voter.now)
     rounds = voter.rounds(2 * ROUNDS)
     assert [FAILED in probed for probed, _ in rounds] == [False] * 3 + [True] * ROUNDS + [False]
@@ -87,7 +87,7 @@ def test_each_change_of_mind_supersedes_the_one_before() -> None:
         voter.sweep.begin([FAILED, at(40 + turn)], voter.now)
         voter.rounds(2 * ROUNDS)
         assert voter.sweep.revisions[FAILED] == 2 * turn
-        assert voter.sweep.heard(FAILED, voter.now)
+        assert voter.sweep.on_heard(FAILED, voter.now)
         assert voter.sweep.revisions[FAILED] == 2 * turn + 1
 
 
@@ -97,7 +97,7 @@ def test_after_a_proposal_it_reports_nothing_and_the_same_reports_do_not_begin_i
     voter.sweep.end()
     voter.sweep.begin([FAILED], voter.now)
     assert voter.sweep.due == inf
-    assert not voter.sweep.heard(FAILED, voter.now)
+    assert not voter.sweep.on_heard(FAILED, voter.now)
 
 
 def test_the_next_epoch_keeps_the_silent_members_and_begins_their_revisions_anew() -> None:

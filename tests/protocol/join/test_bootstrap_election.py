@@ -175,7 +175,7 @@ def test_a_process_becomes_a_candidate_once_it_has_seen_enough_others() -> None:
     joiner.seeds[at(1)] = saying(JoinStatus.NOT_A_MEMBER, at(1))
     joiner.run(3.0)
     assert not any(request.candidate for request in joiner.join_requests)
-    joiner.joining.requested(wanting_in(7, candidate=False), joiner.now)
+    joiner.joining.on_requested(wanting_in(7, candidate=False), joiner.now)
     joiner.run(2.0)
     assert joiner.join_requests[-1].candidate
 
@@ -197,7 +197,7 @@ def test_grants_of_processes_that_are_not_seeds_count_only_for_the_number() -> N
         joiner.seeds[at(number)] = saying(JoinStatus.NOT_A_MEMBER, at(number))
     for number in (7, 8):
         joiner.seeds[at(number)] = saying(JoinStatus.GRANTED, at(number))
-        joiner.joining.requested(wanting_in(number, candidate=False), joiner.now)
+        joiner.joining.on_requested(wanting_in(number, candidate=False), joiner.now)
     joiner.run(2.0)
     assert joiner.founded is None, "three processes, but one seed of three"
     joiner.seeds[at(2)] = saying(JoinStatus.GRANTED, at(2))
@@ -207,27 +207,27 @@ def test_grants_of_processes_that_are_not_seeds_count_only_for_the_number() -> N
 
 def test_a_process_grants_one_candidate_at_a_time() -> None:
     joiner = among(0, 1, 2, me=9)
-    follows = partial(joiner.joining.requested, now=joiner.now)
+    follows = partial(joiner.joining.on_requested, now=joiner.now)
     assert follows(wanting_in(1)) is JoinStatus.GRANTED
     assert follows(wanting_in(0)) is JoinStatus.NOT_A_MEMBER
     assert follows(wanting_in(1)) is JoinStatus.GRANTED
     later = joiner.now + PATIENCE
-    assert joiner.joining.requested(wanting_in(0), later - 0.001) is JoinStatus.NOT_A_MEMBER
-    assert joiner.joining.requested(wanting_in(0), later) is JoinStatus.GRANTED
+    assert joiner.joining.on_requested(wanting_in(0), later - 0.001) is JoinStatus.NOT_A_MEMBER
+    assert joiner.joining.on_requested(wanting_in(0), later) is JoinStatus.GRANTED
 
 
 def test_a_seed_grants_no_higher_seed() -> None:
     joiner = among(0, 1, 2, me=1)
-    assert joiner.joining.requested(wanting_in(2), 0.0) is JoinStatus.NOT_A_MEMBER
-    assert joiner.joining.requested(wanting_in(0), 0.0) is JoinStatus.GRANTED
+    assert joiner.joining.on_requested(wanting_in(2), 0.0) is JoinStatus.NOT_A_MEMBER
+    assert joiner.joining.on_requested(wanting_in(0), 0.0) is JoinStatus.GRANTED
 
 
 def test_a_process_that_has_granted_does_not_found_a_cluster() -> None:
     joiner = among(0, 1, 2, me=1)
-    assert joiner.joining.requested(wanting_in(0), 0.0) is JoinStatus.GRANTED
+    assert joiner.joining.on_requested(wanting_in(0), 0.0) is JoinStatus.GRANTED
     for number in (2, 7):
         joiner.seeds[at(number)] = saying(JoinStatus.GRANTED, at(number))
-        joiner.joining.requested(wanting_in(number, candidate=False), joiner.now)
+        joiner.joining.on_requested(wanting_in(number, candidate=False), joiner.now)
     joiner.run(PATIENCE - 0.01)
     assert joiner.founded is None
     joiner.run(2 * PATIENCE)
@@ -236,8 +236,8 @@ def test_a_process_that_has_granted_does_not_found_a_cluster() -> None:
 
 def test_a_process_that_knows_of_a_cluster_neither_grants_nor_founds() -> None:
     joiner = among(0, 1, 2, expected=2)
-    joiner.joining.probed(at(5), HERE, 3, joiner.now)
-    assert joiner.joining.requested(wanting_in(1), joiner.now) is JoinStatus.NOT_A_MEMBER
+    joiner.joining.on_probed(at(5), HERE, 3, joiner.now)
+    assert joiner.joining.on_requested(wanting_in(1), joiner.now) is JoinStatus.NOT_A_MEMBER
     for number in (1, 2):
         joiner.seeds[at(number)] = saying(JoinStatus.GRANTED, at(number))
     joiner.run((CLUSTER_MEMORY - 1) * LAN.join_attempt_timeout)
@@ -251,7 +251,7 @@ def test_a_seed_with_two_addresses_counts_once() -> None:
     own = JoinReply(at(0), JoinStatus.NOT_A_MEMBER, None, 0, (), "", joiner.member.node_id, 1)
     joiner.seeds[at(50)] = lambda request: replace(own, attempt=request.attempt)
     joiner.seeds[at(7)] = saying(JoinStatus.GRANTED, at(7))
-    joiner.joining.requested(wanting_in(7, candidate=False), joiner.now)
+    joiner.joining.on_requested(wanting_in(7, candidate=False), joiner.now)
     joiner.run(5.0)
     assert joiner.founded is not None
 
@@ -264,7 +264,7 @@ def test_a_grant_that_arrives_too_late_does_not_count() -> None:
     assert asked.candidate
     joiner.seeds.clear()
     joiner.run(PATIENCE)
-    joiner.joining.replied(saying(JoinStatus.GRANTED, at(1))(asked), joiner.now)
+    joiner.joining.on_replied(saying(JoinStatus.GRANTED, at(1))(asked), joiner.now)
     assert joiner.founded is None
 
 
@@ -350,34 +350,34 @@ def test_a_non_seed_grants_any_candidate_and_a_seed_only_lower_ones() -> None:
 
 
 def test_a_founder_needs_enough_grants_and_a_majority_of_the_seeds() -> None:
-    assert candidate(2).granted(at(2), 0.0, 0.0)
+    assert candidate(2).on_granted(at(2), 0.0, 0.0)
     three = candidate(2, 3, expected=3, seeds=3)
-    assert not three.granted(at(2), 0.0, 0.0), "two processes of three"
-    assert three.granted(at(3), 0.0, 0.0)
+    assert not three.on_granted(at(2), 0.0, 0.0), "two processes of three"
+    assert three.on_granted(at(3), 0.0, 0.0)
     half = candidate(2, seeds=4)
     half.on_seen(at(7), False, 0.0)
-    assert not half.granted(at(7), 0.0, 0.0), "one seed of four"
-    assert not half.granted(at(2), 0.0, 0.0), "two of four are no majority"
+    assert not half.on_granted(at(7), 0.0, 0.0), "one seed of four"
+    assert not half.on_granted(at(2), 0.0, 0.0), "two of four are no majority"
     majority = candidate(2, seeds=3)
-    assert majority.granted(at(2), 0.0, 0.0), "two of three"
+    assert majority.on_granted(at(2), 0.0, 0.0), "two of three"
 
 
 def test_a_grant_counts_from_its_request_and_until_it_expires() -> None:
     asked = candidate(2, 3, expected=3, seeds=3)
-    assert not asked.granted(at(2), 1.0, 2.0)
-    assert asked.granted(at(3), 2.0, 1.0 + PATIENCE - 0.001)
+    assert not asked.on_granted(at(2), 1.0, 2.0)
+    assert asked.on_granted(at(3), 2.0, 1.0 + PATIENCE - 0.001)
     late = candidate(2, 3, expected=3, seeds=3)
-    assert not late.granted(at(2), 1.0, 2.0)
-    assert not late.granted(at(3), 2.0, 1.0 + PATIENCE)
+    assert not late.on_granted(at(2), 1.0, 2.0)
+    assert not late.on_granted(at(3), 2.0, 1.0 + PATIENCE)
 
 
 def test_a_candidate_that_grants_another_loses_its_own_grants() -> None:
     turned = candidate(2, 3, expected=3, seeds=3)
-    assert not turned.granted(at(2), 0.0, 0.0)
+    assert not turned.on_granted(at(2), 0.0, 0.0)
     assert turned.grant(at(0), 0.0)
-    assert not turned.granted(at(3), 0.5, 0.5)
-    assert not turned.granted(at(3), PATIENCE, PATIENCE), "those of the time before have gone elsewhere"
-    assert turned.granted(at(2), PATIENCE, PATIENCE)
+    assert not turned.on_granted(at(3), 0.5, 0.5)
+    assert not turned.on_granted(at(3), PATIENCE, PATIENCE), "those of the time before have gone elsewhere"
+    assert turned.on_granted(at(2), PATIENCE, PATIENCE)
 
 
 def test_a_vote_that_nobody_has_asked_for_founds_no_cluster() -> None:

@@ -30,7 +30,7 @@ ME = Member(at(0), NodeId(bytes(16)))
 def contacts(*seeds: int, trusted: TrustedClusters = NO_TRUSTED_CLUSTERS) -> Contacts:
     """Those of the process at ``at(0)`` in its first round."""
     mine = Contacts(at(0), LAN, trusted)
-    mine.discovered([at(seed) for seed in seeds])
+    mine.on_discovered([at(seed) for seed in seeds])
     mine.begin_round()
     return mine
 
@@ -61,7 +61,7 @@ def test_another_address_of_this_process_is_no_other_seed() -> None:
 
 def test_new_seeds_count_from_the_next_round_on() -> None:
     mine = contacts(1)
-    mine.discovered([at(2)])
+    mine.on_discovered([at(2)])
     assert mine.seeds == (at(1),)
     assert mine.expects(at(1))
     assert mine.expects(at(2))
@@ -88,29 +88,29 @@ def test_a_member_that_probes_is_asked_when_its_cluster_is_the_right_one(
 ) -> None:
     mine = contacts(1, trusted=trusted)
     if known:
-        mine.answered(reply(JoinStatus.SAFE_TO_JOIN, HERE), 0.0)
+        mine.on_answered(reply(JoinStatus.SAFE_TO_JOIN, HERE), 0.0)
     given = {"is_wanted": False, "as_seed": False, **options}
-    assert mine.probed(at(5), HERE, **given) is asked
+    assert mine.on_probed(at(5), HERE, **given) is asked
     assert mine.is_asked(at(5)) is asked
     assert (mine.untrusted == at(5)) is not asked
     assert mine.begin_round() == [at(1), *([at(5)] if asked else [])]
 
 
 def test_a_common_seed_means_the_same_cluster() -> None:
-    assert contacts(0, 1).probed(at(5), HERE, is_wanted=False, as_seed=True)
-    assert not contacts(1, 2).probed(at(5), HERE, is_wanted=False, as_seed=True)
+    assert contacts(0, 1).on_probed(at(5), HERE, is_wanted=False, as_seed=True)
+    assert not contacts(1, 2).on_probed(at(5), HERE, is_wanted=False, as_seed=True)
 
 
 def test_few_probers_and_clusters_are_remembered_and_the_newest() -> None:
     mine = contacts(1, trusted=TrustedClusters(named=True))
     for number in range(10, 10 + TRUSTED_LIMIT + 1):
-        mine.probed(at(number), HERE, is_wanted=False, as_seed=False)
+        mine.on_probed(at(number), HERE, is_wanted=False, as_seed=False)
     assert mine.begin_round() == [at(1), at(11), at(12), at(13)]
     mine = contacts(1)
     clusters = [ClusterId(bytes([number]) * 16) for number in range(TRUSTED_LIMIT + 1)]
     for cluster_id in (*clusters, clusters[1]):
-        mine.answered(reply(JoinStatus.SAFE_TO_JOIN, cluster_id), 0.0)
-    known = [mine.probed(at(20), cluster_id, is_wanted=False, as_seed=False) for cluster_id in clusters]
+        mine.on_answered(reply(JoinStatus.SAFE_TO_JOIN, cluster_id), 0.0)
+    known = [mine.on_probed(at(20), cluster_id, is_wanted=False, as_seed=False) for cluster_id in clusters]
     assert known == [False, True, True, True]
 
 
@@ -130,9 +130,9 @@ def test_the_answers_of_members_that_others_have_named_are_expected() -> None:
 def test_a_process_founds_no_cluster_for_a_while_after_it_has_heard_of_one() -> None:
     mine = contacts(1)
     assert mine.cluster_until == -inf
-    mine.answered(reply(JoinStatus.NOT_A_MEMBER, None), 5.0)
+    mine.on_answered(reply(JoinStatus.NOT_A_MEMBER, None), 5.0)
     assert mine.cluster_until == -inf
-    mine.answered(reply(JoinStatus.SAFE_TO_JOIN, HERE), 5.0)
+    mine.on_answered(reply(JoinStatus.SAFE_TO_JOIN, HERE), 5.0)
     mine.lives(ELSEWHERE, 4.0)
     assert mine.cluster_until == 5.0 + CLUSTER_MEMORY * LAN.join_attempt_timeout
 
@@ -141,7 +141,7 @@ def test_a_process_founds_no_cluster_for_a_while_after_it_has_heard_of_one() -> 
 def test_a_cluster_that_has_ended_does_not_live_again(status: JoinStatus) -> None:
     mine = contacts(1)
     mine.lives(HERE, 5.0)
-    mine.answered(reply(status, HERE), 6.0)
+    mine.on_answered(reply(status, HERE), 6.0)
     mine.lives(HERE, 7.0)
     assert mine.cluster_until == -inf
 
@@ -167,7 +167,7 @@ def test_the_problems_of_a_joiner_are_put_in_words() -> None:
         f": {at(0)} was refused by its observers {at(5)}, {at(7)} (no answer) and by {at(6)} (other name)"
     )
     mine = contacts(1)
-    mine.probed(at(9), HERE, is_wanted=False, as_seed=False)
+    mine.on_probed(at(9), HERE, is_wanted=False, as_seed=False)
     assert mine.problems(ME) == (
         f"; {at(9)} probes {at(0)}, but no seed is known to be in its cluster: "
         "where this process belongs there, name it as a seed, or use cluster_name"
@@ -210,8 +210,8 @@ def test_peers_cannot_make_a_round_endless() -> None:
 def test_few_refusals_are_remembered() -> None:
     mine = contacts(1)
     for number in range(2 * NAMED_LIMIT):
-        mine.refused([at(number)], "no answer")
-    mine.refused([at(0)], "other name")
+        mine.on_refused([at(number)], "no answer")
+    mine.on_refused([at(0)], "other name")
     assert len(mine.refused_by) == NAMED_LIMIT
     assert mine.refused_by[at(0)] == "other name"
 
@@ -239,7 +239,7 @@ def test_only_the_last_clusters_that_have_ended_are_remembered() -> None:
     mine = contacts(1)
     ended = [ClusterId(number.to_bytes(16)) for number in range(NAMED_LIMIT + 1)]
     for cluster_id in ended:
-        mine.answered(reply(JoinStatus.NOT_A_MEMBER, cluster_id), 0.0)
+        mine.on_answered(reply(JoinStatus.NOT_A_MEMBER, cluster_id), 0.0)
     mine.lives(ended[0], 0.0)
     assert mine.cluster_until > 0
 
@@ -247,8 +247,8 @@ def test_only_the_last_clusters_that_have_ended_are_remembered() -> None:
 def test_a_cluster_postpones_founding_only_until_the_seeds_that_answered_for_it_have_ended() -> None:
     mine, ids = contacts(0, 1, 2), {number: NodeId(bytes([number]) * 16) for number in (1, 2, 3)}
     for number, node_id in ids.items():  # the third is no seed, like a process that only sends
-        mine.answered(JoinReply(at(number), JoinStatus.SAFE_TO_JOIN, HERE, 1, (), node_id=node_id), 0.0)
-    mine.answered(reply(JoinStatus.SAFE_TO_JOIN, ELSEWHERE, at(4)), -1.0)
+        mine.on_answered(JoinReply(at(number), JoinStatus.SAFE_TO_JOIN, HERE, 1, (), node_id=node_id), 0.0)
+    mine.on_answered(reply(JoinStatus.SAFE_TO_JOIN, ELSEWHERE, at(4)), -1.0)
     for ended in ((), (ids[1],)):
         mine.record_ended(ended)
         assert mine.cluster_until == CLUSTER_MEMORY
@@ -261,8 +261,8 @@ def test_a_cluster_postpones_founding_only_until_the_seeds_that_answered_for_it_
 
 def test_a_cluster_without_a_quorum_for_good_stays_so_when_its_members_end() -> None:
     mine = contacts(0, 1)
-    mine.answered(JoinReply(at(1), JoinStatus.SAFE_TO_JOIN, HERE, 1, (), node_id=ME.node_id), 0.0)
-    mine.answered(reply(JoinStatus.NOT_A_MEMBER, HERE), 0.0)
+    mine.on_answered(JoinReply(at(1), JoinStatus.SAFE_TO_JOIN, HERE, 1, (), node_id=ME.node_id), 0.0)
+    mine.on_answered(reply(JoinStatus.NOT_A_MEMBER, HERE), 0.0)
     mine.record_ended((ME.node_id,))
     mine.lives(HERE, 1.0)
     assert mine.cluster_until == -inf

@@ -56,7 +56,7 @@ def test_a_late_reply_of_a_seed_still_counts() -> None:
         JoinRequest(at(0), joiner.member.node_id, 1, 10, 9, 3, attempt=1)
     )
     joiner.run(0.9)
-    joiner.joining.replied(late, joiner.now)
+    joiner.joining.on_replied(late, joiner.now)
     joiner.run(0.0)
     assert len(joiner.requests(ObserveRequest)) == 1
 
@@ -299,7 +299,7 @@ def test_a_joiner_gets_in_when_either_the_snapshot_or_the_admission_is_lost(lost
 def test_a_member_that_probes_is_asked_at_once_when_its_cluster_is_trusted(trusted: TrustedClusters) -> None:
     joiner = JoinerHarness(at(1), trusted=trusted)
     joiner.run(0.1)
-    joiner.joining.probed(at(5), HERE, 3, joiner.now)
+    joiner.joining.on_probed(at(5), HERE, 3, joiner.now)
     joiner.run(0.0)
     assert joiner.asked == [(0.0, at(1)), (0.1, at(5))]
 
@@ -309,7 +309,7 @@ def test_a_prober_from_a_cluster_that_a_seed_has_named_is_asked() -> None:
     joiner.seeds[at(1)] = saying(JoinStatus.SAFE_TO_JOIN, at(1))
     joiner.run(4.0)
     asked = len(joiner.asked)
-    joiner.joining.probed(at(5), HERE, 3, joiner.now)
+    joiner.joining.on_probed(at(5), HERE, 3, joiner.now)
     joiner.run(8.0)
     assert at(5) in [to for _, to in joiner.asked[asked:]]
 
@@ -317,7 +317,7 @@ def test_a_prober_from_a_cluster_that_a_seed_has_named_is_asked() -> None:
 def test_a_prober_from_a_cluster_that_no_seed_has_named_is_not_asked() -> None:
     """It may look for an earlier process of a service that has nothing to do with this one."""
     joiner = JoinerHarness(at(1))
-    joiner.joining.probed(at(5), HERE, 3, joiner.now)
+    joiner.joining.on_probed(at(5), HERE, 3, joiner.now)
     joiner.run(LAN.join_timeout + 1.0)
     assert {to for _, to in joiner.asked} == {at(1)}
     assert joiner.failed is not None
@@ -327,7 +327,7 @@ def test_a_prober_from_a_cluster_that_no_seed_has_named_is_not_asked() -> None:
 @pytest.mark.parametrize(("cluster_id", "size"), [(None, 0), (HERE, 0)])
 def test_a_prober_that_is_not_a_member_is_not_asked(cluster_id: ClusterId | None, size: int) -> None:
     joiner = JoinerHarness(at(1))
-    joiner.joining.probed(at(5), cluster_id, size, joiner.now)
+    joiner.joining.on_probed(at(5), cluster_id, size, joiner.now)
     joiner.run(0.9)
     assert joiner.asked == [(0.0, at(1))]
 
@@ -336,14 +336,14 @@ def test_a_member_whose_seed_is_also_one_of_the_joiner_is_asked() -> None:
     """Both mean the same cluster, though no seed has named it."""
     joiner = JoinerHarness(at(0), at(1))
     joiner.run(0.1)
-    joiner.joining.probed(at(5), HERE, 3, joiner.now, as_seed=True)
+    joiner.joining.on_probed(at(5), HERE, 3, joiner.now, as_seed=True)
     joiner.run(0.0)
     assert joiner.asked == [(0.0, at(1)), (0.1, at(5))]
 
 
 def test_a_member_that_looks_for_a_seed_here_is_not_asked_by_a_process_with_other_seeds() -> None:
     joiner = JoinerHarness(at(1))
-    joiner.joining.probed(at(5), HERE, 3, joiner.now, as_seed=True)
+    joiner.joining.on_probed(at(5), HERE, 3, joiner.now, as_seed=True)
     joiner.run(0.9)
     assert joiner.asked == [(0.0, at(1))]
 

@@ -47,7 +47,7 @@ class Joiner:
 
     def is_referred(self, now: float, cluster_id: ClusterId = HERE, version: int = 7, **fields: Any) -> None:
         """Seed 2 names its observers."""
-        self.attempt.replied(JoinReply(at(2), SAFE, cluster_id, version, (at(20), at(21)), **fields), now)
+        self.attempt.on_replied(JoinReply(at(2), SAFE, cluster_id, version, (at(20), at(21)), **fields), now)
 
     def next_request(self) -> tuple[float, Endpoint, JoinRequest]:
         for _ in range(10):
@@ -58,10 +58,10 @@ class Joiner:
         raise AssertionError("it asks nobody")
 
     def is_asked(self, by: int, now: float = 0.0, *, candidate: bool = False) -> JoinStatus:
-        return self.attempt.requested(JoinRequest(at(by), OTHER, 1, 10, 9, 3, candidate=candidate), now)
+        return self.attempt.on_requested(JoinRequest(at(by), OTHER, 1, 10, 9, 3, candidate=candidate), now)
 
     def hears(self, sender: int, status: JoinStatus, attempt: int, now: float) -> Outcome | None:
-        return self.attempt.replied(JoinReply(at(sender), status, None, 0, attempt=attempt), now)
+        return self.attempt.on_replied(JoinReply(at(sender), status, None, 0, attempt=attempt), now)
 
 
 def test_the_only_seed_founds_a_cluster_only_if_it_may_and_expects_no_others() -> None:
@@ -109,7 +109,7 @@ def test_a_missing_snapshot_is_requested_once_and_then_the_observers_have_their_
     joiner = Joiner(2)
     joiner.is_referred(0.0)
     joiner.sent()
-    joiner.attempt.admitted(Admitted(at(20), HERE, 8), 0.0)
+    joiner.attempt.on_admitted(Admitted(at(20), HERE, 8), 0.0)
     joiner.attempt.wake(WAIT / 2)
     assert joiner.attempt.due == 1.5 * WAIT
     joiner.attempt.wake(1.5 * WAIT)
@@ -182,7 +182,7 @@ def test_a_new_member_of_the_expected_cluster_that_probes_is_asked_at_once(
     sender: int, cluster_id: ClusterId | None, size: int, asks: bool
 ) -> None:
     joiner = Joiner(2, cluster_id=HERE)
-    joiner.attempt.probed(at(sender), cluster_id, size, 0.5)
+    joiner.attempt.on_probed(at(sender), cluster_id, size, 0.5)
     assert (joiner.attempt.due == 0.5) is asks
     assert joiner.attempt.reason == "no seed answered"
 
@@ -206,7 +206,7 @@ def test_a_seed_without_a_vote_helps_to_elect_a_higher_one() -> None:
 
 def test_a_process_that_has_heard_of_a_cluster_votes_for_nobody_for_a_while() -> None:
     joiner = Joiner(0, 1, founds=True, expected=2)
-    joiner.attempt.probed(at(9), HERE, 3, 0.0)
+    joiner.attempt.on_probed(at(9), HERE, 3, 0.0)
     assert not joiner.attempt.expects(at(9))
     assert joiner.is_asked(0, CLUSTER_MEMORY * WAIT - 0.1, candidate=True) is OUTSIDE
     assert joiner.is_asked(0, CLUSTER_MEMORY * WAIT, candidate=True) is GRANTED

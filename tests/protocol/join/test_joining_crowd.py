@@ -26,7 +26,7 @@ from .test_join_steps import SETTINGS, WAIT, Joiner
 
 
 def waits_at(joiner, now, crowd=32):
-    joiner.attempt.replied(JoinReply(at(2), JoinStatus.WAITING, None, 0, attempt=1, crowd=crowd), now)
+    joiner.attempt.on_replied(JoinReply(at(2), JoinStatus.WAITING, None, 0, attempt=1, crowd=crowd), now)
 
 
 def follower(**options):
@@ -54,7 +54,7 @@ def test_it_stops_waiting_when_that_seed_is_gone():
 
 def test_a_seed_does_not_wait_at_another():
     joiner = Joiner(2, 1)
-    joiner.attempt.replied(JoinReply(at(2), JoinStatus.WAITING, HERE, 7, attempt=1, crowd=320), 0.1)
+    joiner.attempt.on_replied(JoinReply(at(2), JoinStatus.WAITING, HERE, 7, attempt=1, crowd=320), 0.1)
     assert (joiner.attempt.contact, joiner.attempt.cluster_id, joiner.attempt.version) == (None, None, 0)
     assert joiner.attempt.due < WAIT
 
@@ -106,11 +106,11 @@ def test_it_passes_on_what_is_left_of_the_hold_of_its_cluster():
 def test_a_probe_from_a_later_view_shows_that_it_was_admitted(change, expected, is_admitted):
     joiner = follower()
     probe = Probe(at(40), joiner.attempt.member.node_id, 1, HERE, 8, 0)
-    joiner.attempt.watched(probe, 0.05)
+    joiner.attempt.on_watched(probe, 0.05)
     assert not joiner.attempt.expects(at(40)), "it has asked nobody yet"
     joiner.is_referred(0.1, crowd=32)
     joiner.sent()
-    joiner.attempt.watched(replace(probe, **change), 0.2)
+    joiner.attempt.on_watched(replace(probe, **change), 0.2)
     assert joiner.attempt.expects(at(40)) == expected
     joiner.attempt.wake(0.2 + WAIT / 2)
     asked = [(to, type(message)) for to, message in joiner.sent()]

@@ -466,7 +466,7 @@ class Patient:
                 if number == 0:
                     self.rounds.append(self.now)
                 if self._answer(number, len(self.rounds)):
-                    self._check.answered(output.message.sequence)
+                    self._check.on_answered(output.message.sequence)
 
 
 def test_the_rejoin_check_passes_when_nearly_all_probes_are_answered() -> None:

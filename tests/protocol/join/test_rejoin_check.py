@@ -47,8 +47,8 @@ class Evicted:
                     if isinstance(output, Send) and left.get(output.to, 0):
                         assert isinstance(output.message, Probe)
                         left[output.to] -= 1
-                        self.check.answered(output.message.sequence)
-                        self.check.answered(output.message.sequence)  # it counts once
+                        self.check.on_answered(output.message.sequence)
+                        self.check.on_answered(output.message.sequence)  # it counts once
         return succeeded
 
 
@@ -96,7 +96,7 @@ def test_it_succeeds_when_three_quarters_of_the_probes_are_answered(
 def test_a_cluster_that_probes_this_process_is_asked_when_all_others_are_gone() -> None:
     evicted = Evicted()
     assert not evicted.run({at(9): ROUNDS})
-    evicted.check.probed(at(9))
+    evicted.check.on_probed(at(9))
     assert evicted.run({at(9): ROUNDS})
 
 

@@ -16,11 +16,11 @@ def test_the_wait_grows_fourfold_until_a_seed_answers():
     timeouts = Timeouts(SETTINGS)
     assert waits(timeouts, 4) == [0.5, 2.0, 8.0, 8.0]
     assert waits(timeouts, 2, backs_off=False) == [0.5, 0.5]
-    timeouts.heard()
+    timeouts.on_heard()
     assert waits(timeouts, 1) == [0.5]
-    timeouts.heard()
+    timeouts.on_heard()
     assert waits(timeouts, 2, is_last=True) == [2.0, 8.0]
-    timeouts.heard(crowd=20)
+    timeouts.on_heard(crowd=20)
     assert waits(timeouts, 1) == [8.0]
 
 

@@ -83,11 +83,11 @@ def test_a_joiner_that_does_not_wait_tells_them_once() -> None:
 def test_it_ends_when_no_observer_will_admit_it() -> None:
     joiner = asking()
     joiner.joining.withdraw(joiner.now)
-    joiner.joining.replied(reply(JoinStatus.UNREACHABLE, at(20), at(21), at(77)), joiner.now)
+    joiner.joining.on_replied(reply(JoinStatus.UNREACHABLE, at(20), at(21), at(77)), joiner.now)
     assert joiner.joining.may_be_admitted(joiner.now)
     joiner.run(TIMEOUT / 2)
     assert [to for _, to in told(joiner)[3:]] == [at(1)]
-    joiner.joining.replied(reply(JoinStatus.UNREACHABLE, at(1), sender=at(1)), joiner.now)
+    joiner.joining.on_replied(reply(JoinStatus.UNREACHABLE, at(1), sender=at(1)), joiner.now)
     assert not joiner.joining.may_be_admitted(joiner.now)
     assert joiner.joining.due == joiner.now
 
@@ -96,7 +96,7 @@ def test_it_ends_when_no_observer_will_admit_it() -> None:
 def test_it_ends_when_the_next_view_does_not_have_it(version: int, over: bool) -> None:
     joiner = asking()
     joiner.joining.withdraw(joiner.now)
-    joiner.joining.replied(reply(JoinStatus.SAFE_TO_JOIN, version=version), joiner.now)
+    joiner.joining.on_replied(reply(JoinStatus.SAFE_TO_JOIN, version=version), joiner.now)
     assert joiner.joining.may_be_admitted(joiner.now) is not over
 
 
@@ -111,7 +111,7 @@ def test_other_answers_do_not_end_the_wait(case: str) -> None:
         answer.sender = at(99)
     else:
         answer.status = JoinStatus.NOT_A_MEMBER
-    joiner.joining.replied(answer, joiner.now)
+    joiner.joining.on_replied(answer, joiner.now)
     assert joiner.joining.may_be_admitted(joiner.now)
 
 
@@ -119,22 +119,22 @@ def test_a_joiner_that_is_admitted_after_all_asks_for_its_view_at_once() -> None
     """It has to be a member to leave."""
     joiner = asking()
     joiner.joining.withdraw(joiner.now)
-    joiner.joining.admitted(Admitted(at(20), HERE, 8), joiner.now)
+    joiner.joining.on_admitted(Admitted(at(20), HERE, 8), joiner.now)
     joiner.run(0.0)
     assert joiner.requests(ConfigurationRequest) == [(1.0, at(20))]
-    joiner.joining.admitted(Admitted(at(21), HERE, 8), joiner.now)
-    joiner.joining.replied(reply(JoinStatus.SAFE_TO_JOIN, version=8), joiner.now)
+    joiner.joining.on_admitted(Admitted(at(21), HERE, 8), joiner.now)
+    joiner.joining.on_replied(reply(JoinStatus.SAFE_TO_JOIN, version=8), joiner.now)
     assert joiner.joining.may_be_admitted(joiner.now), "the view is on its way"
     joiner.run(TIMEOUT / 2 + 0.01)
     assert len(joiner.requests(ConfigurationRequest)) == 1
-    joiner.joining.admitted(Admitted(at(21), HERE, 8), joiner.now)
+    joiner.joining.on_admitted(Admitted(at(21), HERE, 8), joiner.now)
     joiner.run(0.0)
     assert [to for _, to in joiner.requests(ConfigurationRequest)] == [at(20), at(21)]
 
 
 def test_an_admitted_joiner_asks_for_its_view_when_none_arrives() -> None:
     joiner = asking()
-    joiner.joining.admitted(Admitted(at(20), HERE, 8), joiner.now)
+    joiner.joining.on_admitted(Admitted(at(20), HERE, 8), joiner.now)
     assert joiner.joining.may_be_admitted(60.0), "whenever the view arrives"
     joiner.run(TIMEOUT / 2 - 0.01)
     assert not joiner.requests(ConfigurationRequest)

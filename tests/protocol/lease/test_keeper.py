@@ -43,7 +43,7 @@ class Kept:
         sends: Sends = []
         for member in members:
             grant = LeaseGrant(member, CLUSTER, 7, number, granted, released, former)
-            sends += self.keeper.granted(grant, now)
+            sends += self.keeper.on_granted(grant, now)
         return sends
 
     def settled(self) -> None:
@@ -180,7 +180,7 @@ def test_an_answer_to_the_keeper_may_contain_a_request() -> None:
     kept.keeper.request(kept.one, 2, 1.0)
     sends: Sends = []
     for number, voter in enumerate(kept.view.voters):
-        sends += kept.keeper.granted(LeaseGrant(voter, CLUSTER, 7, 102, True, True, 0.0, 50 + number), 1.1)
+        sends += kept.keeper.on_granted(LeaseGrant(voter, CLUSTER, 7, 102, True, True, 0.0, 50 + number), 1.1)
     answers = leases(sends)
     assert answers.keys() == set(kept.view.voters)
     assert {to: lease.number for to, lease in answers.items() if to != kept.one} == {

@@ -102,10 +102,10 @@ def test_a_member_that_has_voted_grants_nothing() -> None:
 def test_a_keeper_that_waits_is_told_of_the_release_once_and_that_is_no_grant() -> None:
     holder = Holder()
     holder.grant(9.0)
-    holder.leasing.released(9.0)
+    holder.leasing.on_released(9.0)
     holder.context.lease.release(HERE, 7)
-    holder.leasing.released(9.0)
-    holder.leasing.released(9.0)
+    holder.leasing.on_released(9.0)
+    holder.leasing.on_released(9.0)
     told = LeaseGrant(holder.me, HERE, 7, 5, granted=False, released=True, former=0.0)
     assert holder.context.outbox.drain() == [Send(holder.keeper, told)]
 
@@ -125,7 +125,7 @@ def test_the_only_member_is_its_own_keeper_and_voter() -> None:
     holder = Holder(1)
     assert holder.wake() == renewed(settled=False, installed=True)
     holder.context.lease.release(HERE, 7)
-    holder.leasing.released(0.0)
+    holder.leasing.on_released(0.0)
     outputs = [output for _ in range(12) for output in holder.wake()]
     events = [output.event for output in outputs if isinstance(output, Notify)]
     assert len(events) == len(outputs)
@@ -167,7 +167,7 @@ def test_a_member_takes_no_lease_while_it_needs_a_new_view(reason: str | None) -
         holder.context.install(
             Configuration.of(HERE, 7, holder.view.members, LAN.k, AgreedValues([Value("a", 1, b"x")]))
         )
-        holder.context.absence.record_gap()
+        holder.context.absence.begin_era()
     holder.hears(Lease(holder.keeper, HERE, 7, number, 0.0, settled=True, installed=True), 0.1)
     assert (holder.context.lease.until > 0.1) == (reason is None)
 

@@ -102,7 +102,7 @@ def test_a_shortened_lease_is_renewed_in_time_while_the_long_one_runs_out():
             now = lease.due
             assert now == 0.0 or lease.until - now > 0.3
             [keeper], request = lease.ask(now)
-            lease.answered(Lease(keeper, view.cluster_id, 1, request.number, 0.0, False, False), now)
+            lease.on_answered(Lease(keeper, view.cluster_id, 1, request.number, 0.0, False, False), now)
     assert now > 24.0
 
 

@@ -47,7 +47,7 @@ def using(now: float = 10.0) -> OwnLease:
 
 def answer(own: OwnLease, request: LeaseRequest, now: float, age: float = 0.0, by: int = 0) -> bool:
     lease = Lease(KEEPERS[by], CLUSTER, 7, request.number, age, settled=False, installed=False)
-    return own.answered(lease, now)
+    return own.on_answered(lease, now)
 
 
 def test_nothing_is_due_before_the_lease_is_used() -> None:
@@ -292,7 +292,7 @@ def test_a_neighbour_that_has_helped_is_asked_with_the_first_voter() -> None:
     own, neighbours = without_a_vote()
     [keeper], request = [own.ask(10.0) for _ in range(5)][-1]
     assert keeper == neighbours[1]
-    own.answered(Lease(keeper, CLUSTER, 7, request.number, 0.0, settled=False, installed=False), 10.0)
+    own.on_answered(Lease(keeper, CLUSTER, 7, request.number, 0.0, settled=False, installed=False), 10.0)
     assert own.ask(own.due)[0] == [KEEPERS[0], keeper]
 
 
@@ -329,7 +329,7 @@ def test_only_a_member_whose_work_has_provably_ended_needs_no_wait(has_stopped: 
 def test_a_lease_is_needed_while_it_is_used_and_for_one_lease_after_a_query() -> None:
     own = OwnLease(KEEPERS[3], T, Random(1))
     assert (own.is_needed(0.0), using().is_needed(0.0)) == (False, True)
-    own.queried(1.0)
+    own.on_queried(1.0)
     assert (own.is_needed(0.99 + T), own.is_needed(1.0 + T)) == (True, False)
 
 

@@ -17,7 +17,7 @@ def settled() -> Ownership[str]:
     """Has a and b since version 5, which is settled, and a lease until 10."""
     made: Ownership[str] = Ownership(T)
     made.follow("c", 5, ["a", "b"], 0.0, skipped=False)
-    made.renewed("c", 5, 10.0, settled=True)
+    made.on_renewed("c", 5, 10.0, settled=True)
     return made
 
 
@@ -42,7 +42,7 @@ def test_the_items_of_a_settled_version_are_free_until_the_lease_ends(mine: Owne
 
 def test_without_releases_a_new_owner_waits_for_a_lease_and_the_drift(mine: Ownership[str]) -> None:
     assert mine.follow("c", 6, ["a", "b", "new"], 3.0, skipped=False) == []
-    mine.renewed("c", 6, 10.0, settled=False)
+    mine.on_renewed("c", 6, 10.0, settled=False)
     assert mine.free(3.0 + T) == ["a", "b"]
     assert mine.due(3.0) == 3.0 + WAIT
     assert mine.free(3.0 + WAIT) == ["a", "b", "new"]
@@ -57,13 +57,13 @@ def test_the_wait_begins_with_the_first_of_the_versions_that_give_the_item(mine:
 def test_an_item_is_free_when_any_version_since_it_came_is_settled(mine: Ownership[str]) -> None:
     mine.follow("c", 6, ["new"], 3.0, skipped=False)
     mine.follow("c", 7, ["new", "newer"], 3.0, skipped=False)
-    mine.renewed("c", 6, 9.0, settled=True)
+    mine.on_renewed("c", 6, 9.0, settled=True)
     assert mine.free(3.1) == ["new"]
 
 
 def test_a_settled_version_that_was_not_followed_yet_frees_nothing(mine: Ownership[str]) -> None:
     mine.follow("c", 6, ["new"], 3.0, skipped=False)
-    mine.renewed("c", 7, 9.0, settled=True)
+    mine.on_renewed("c", 7, 9.0, settled=True)
     assert mine.free(3.1) == []
     mine.follow("c", 7, ["new"], 3.2, skipped=False)
     assert mine.free(3.2) == ["new"]
@@ -71,7 +71,7 @@ def test_a_settled_version_that_was_not_followed_yet_frees_nothing(mine: Ownersh
 
 def test_a_lease_counts_once_its_version_was_followed(mine: Ownership[str]) -> None:
     """Else it would prolong work on an item that this version takes away."""
-    mine.renewed("c", 6, 12.0, settled=False)
+    mine.on_renewed("c", 6, 12.0, settled=False)
     assert mine.until == 10.0
     assert mine.follow("c", 6, ["b"], 9.0, skipped=False) == ["a"]
     assert mine.until == 12.0
@@ -79,15 +79,15 @@ def test_a_lease_counts_once_its_version_was_followed(mine: Ownership[str]) -> N
 
 def test_after_skipped_versions_all_work_ends_and_begins_anew(mine: Ownership[str]) -> None:
     assert mine.follow("c", 8, ["a", "b"], 3.0, skipped=True) == ["a", "b"]
-    mine.renewed("c", 8, 9.0, settled=False)
+    mine.on_renewed("c", 8, 9.0, settled=False)
     assert mine.free(3.0) == []
     assert mine.free(3.0 + WAIT) == ["a", "b"]
 
 
 def test_another_cluster_has_settled_nothing(mine: Ownership[str]) -> None:
-    mine.renewed("c", 9, 9.0, settled=True)
+    mine.on_renewed("c", 9, 9.0, settled=True)
     assert mine.follow("other", 10, ["a"], 3.0, skipped=False) == ["a", "b"]
-    mine.renewed("other", 10, 9.0, settled=False)
+    mine.on_renewed("other", 10, 9.0, settled=False)
     assert mine.free(3.0) == []
 
 
@@ -101,10 +101,10 @@ def test_later_leases_extend_lost_work_by_the_granted_time_at_most() -> None:
     assert mine.follow("c", 6, ["b"], 9.0, skipped=False, granted=5.0) == ["a"]
     loss = mine.loss
     assert loss.until == 10.0
-    mine.renewed("c", 6, 12.0, settled=False)
+    mine.on_renewed("c", 6, 12.0, settled=False)
     assert loss.until == 12.0
     mine.follow("c", 7, ["b"], 11.0, skipped=False, granted=5.0)
-    mine.renewed("c", 7, 20.0, settled=False)
+    mine.on_renewed("c", 7, 20.0, settled=False)
     assert (loss.until, mine.until) == (15.0, 20.0)
 
 
@@ -113,14 +113,14 @@ def test_an_extension_stops_with_a_view_that_does_not_announce_it() -> None:
         mine = settled()
         mine.follow("c", 6, [], 9.0, skipped=False, granted=5.0)
         loss = mine.loss
-        mine.renewed("c", version, 12.0, settled=False)
+        mine.on_renewed("c", version, 12.0, settled=False)
         mine.follow("c", version, [], 9.5, skipped=skipped, granted=granted)
         assert loss.until == 10.0
 
 
 def test_a_new_owner_waits_for_the_announced_hand_off_time_too(mine: Ownership[str]) -> None:
     mine.follow("c", 6, ["new"], 3.0, skipped=False, handoffs={"p": 9.0})
-    mine.renewed("c", 6, 99.0, settled=False)
+    mine.on_renewed("c", 6, 99.0, settled=False)
     assert mine.due(3.0) == pytest.approx(3.0 + WAIT + 11.0)
 
 
@@ -151,7 +151,7 @@ def waiting(losers=("p",)) -> Ownership[str]:
     """Has x and y since version 6, at time 3. The members p and q may keep items for 9 s."""
     mine = settled()
     mine.follow("c", 6, ["x", "y"], 3.0, skipped=False, handoffs={"p": 9.0, "q": 9.0}, losers=losers)
-    mine.renewed("c", 6, 99.0, settled=False)
+    mine.on_renewed("c", 6, 99.0, settled=False)
     return mine
 
 
@@ -164,7 +164,7 @@ def test_only_members_that_have_lost_items_are_awaited() -> None:
 def test_a_former_loser_is_awaited_until_a_version_is_settled() -> None:
     for is_settled, awaited in ((False, ["p"]), (True, [])):
         mine = waiting()
-        mine.renewed("c", 6, 99.0, settled=is_settled)
+        mine.on_renewed("c", 6, 99.0, settled=is_settled)
         mine.follow("c", 7, ["z"], 4.0, skipped=False, handoffs={"p": 9.0}, losers=["crashed"])
         assert list(mine.awaited(4.0)) == awaited
 
@@ -211,7 +211,7 @@ def test_a_hand_off_skips_an_owner_only_while_that_cannot_begin() -> None:
 
 def test_items_that_are_lost_over_a_gap_get_no_extension(mine: Ownership[str]) -> None:
     mine.follow("c", 9, [], 9.0, skipped=True, granted=5.0)
-    mine.renewed("c", 9, 12.0, settled=False)
+    mine.on_renewed("c", 9, 12.0, settled=False)
     assert (mine.loss.until, mine.loss.limit) == (10.0, 10.0)
 
 

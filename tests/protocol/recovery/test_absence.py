@@ -4,13 +4,13 @@ from functools import partial
 
 import pytest
 
-from rapid.overlay.agreed_values import GAPS, Value
+from rapid.overlay.agreed_values import ERA, Value
 from rapid.protocol.outputs import LeaseRenewed
 from tests.protocol.recovery.test_one_owner import Service
 
 
 class Recording(Service):
-    """A service with an agreed value, which notes the gaps that were recorded at each lease."""
+    """A service with an agreed value, which notes the eras that were recorded at each lease."""
 
     def begin(self):
         world, members = super().begin()
@@ -22,8 +22,8 @@ class Recording(Service):
 
     def note(self, endpoint, event):
         if isinstance(event, LeaseRenewed):
-            gaps = self.world.view_of(endpoint).values.get(GAPS)
-            self.leases.append((event.cluster_id, gaps and gaps.revision))
+            eras = self.world.view_of(endpoint).values.get(ERA)
+            self.leases.append((event.cluster_id, eras and eras.revision))
 
     def workers_in(self, *, old):
         found = [cluster_id for workers in self.work.workers().values() for _, cluster_id in workers]
@@ -40,9 +40,9 @@ class Recording(Service):
 
     def expect_a_gap_before_any_lease(self):
         assert self.world.run_until(partial(self.workers_in, old=True), 30.0)
-        gaps = [gaps for cluster_id, gaps in self.leases if cluster_id == self.cluster_id]
-        assert gaps
-        assert all(gaps)
+        eras = [eras for cluster_id, eras in self.leases if cluster_id == self.cluster_id]
+        assert eras
+        assert all(eras)
 
 
 @pytest.mark.parametrize("hanging", [1, 2])
@@ -123,7 +123,7 @@ def test_a_forced_cluster_records_a_gap():
     world.force_new_cluster(members[0])
     assert world.run_until(partial(service.workers_in, old=False), 30.0)
     assert service.leases
-    assert all(gaps for _, gaps in service.leases)
+    assert all(eras for _, eras in service.leases)
 
 
 @pytest.mark.parametrize("absence", ["suspension", "partition", "restart from files"])
@@ -141,7 +141,7 @@ def test_there_is_no_gap_when_no_other_cluster_can_have_existed(absence):
         world.after(20.0, partial(world.start, members[1:]))
     world.run(21.0)
     service.expect_the_old_cluster()
-    assert not any(gaps for _, gaps in service.leases)
+    assert not any(eras for _, eras in service.leases)
 
 
 def test_one_suspended_voter_does_not_stop_the_others():

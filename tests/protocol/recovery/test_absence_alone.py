@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from rapid.overlay.agreed_values import GAPS, AgreedValues, Value
+from rapid.overlay.agreed_values import ERA, AgreedValues, Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Member, NodeId
@@ -25,7 +25,7 @@ LAN = Settings.lan()
 EMBARGO = embargo_time(LAN)
 ME, FOUNDER = at(0), at(1)
 VALUES = AgreedValues([Value("a", 1, b"1")])
-FIRST_GAP = Value(GAPS, 1, b"")
+FIRST_ERA = Value(ERA, 1, b"")
 
 
 class Voter:
@@ -45,7 +45,7 @@ class Voter:
         return self.context.configuration
 
     @property
-    def gaps(self):
+    def eras(self):
         """The writes that it offers to the cluster."""
         return self.context.writes.applicable(self.view)
 
@@ -77,7 +77,7 @@ def test_a_voter_that_was_never_absent_grants_whatever_it_hears():
     voter.absence.on_ack(ProbeAck(FOUNDER, OTHER, 0, ELSEWHERE, 1, 0), voter.view)
     voter.absence.wake(2.0)
     assert voter.absence.may_grant(2.0)
-    assert (voter.gaps, voter.questions(), voter.absence.due) == ([], [], inf)
+    assert (voter.eras, voter.questions(), voter.absence.due) == ([], [], inf)
 
 
 def test_a_voter_grants_again_when_the_same_founder_answers_from_this_cluster():
@@ -92,7 +92,7 @@ def test_a_voter_grants_again_when_the_same_founder_answers_from_this_cluster():
     assert not voter.absence.may_grant(20.0), "the answer to an ordinary probe may be old"
     voter.answer(question)
     assert voter.absence.may_grant(20.0)
-    assert not voter.gaps
+    assert not voter.eras
 
 
 @pytest.mark.parametrize("changes", [{"node_id": OTHER}, {"cluster_id": ELSEWHERE}, {"cluster_id": None}])
@@ -100,14 +100,14 @@ def test_a_founder_that_has_restarted_or_left_may_have_founded_a_cluster(changes
     voter = Voter()
     voter.is_absent()
     voter.answer(*voter.questions(), **changes)
-    assert voter.gaps == [FIRST_GAP]
+    assert voter.eras == [FIRST_ERA]
 
 
 def test_a_founder_that_was_no_member_may_have_founded_a_cluster():
     voter = Voter([at(9)])
     voter.is_absent()
     voter.answer(*voter.questions())
-    assert voter.gaps == [FIRST_GAP]
+    assert voter.eras == [FIRST_ERA]
 
 
 @pytest.mark.parametrize("again", ["during the absence", "before the answer"])
@@ -123,7 +123,7 @@ def test_the_founder_is_compared_with_the_one_before_the_absence(again):
     voter.context.install(Configuration.of(HERE, 8, members, LAN.k, VALUES))
     voter.is_absent(11.1, 11.2)
     voter.answer(voter.questions()[-1])
-    assert voter.gaps == [FIRST_GAP]
+    assert voter.eras == [FIRST_ERA]
 
 
 def test_an_answer_from_before_a_second_absence_does_not_count():
@@ -142,11 +142,11 @@ def test_a_silent_founder_is_asked_a_few_times_and_then_leaves_a_gap():
     voter.is_absent()
     for number in range(1, QUESTIONS + 1):
         due = voter.absence.due
-        assert (due, voter.gaps) == (pytest.approx(20.0 + number * LAN.probe_timeout), [])
+        assert (due, voter.eras) == (pytest.approx(20.0 + number * LAN.probe_timeout), [])
         voter.absence.wake(due - 0.01)
         assert [question.to for question in voter.questions()] == [FOUNDER]
         voter.absence.wake(due)
-    assert (voter.absence.due, voter.gaps, voter.questions()) == (inf, [FIRST_GAP], [])
+    assert (voter.absence.due, voter.eras, voter.questions()) == (inf, [FIRST_ERA], [])
 
 
 def test_a_founder_that_is_no_seed_any_more_leaves_a_gap():
@@ -154,52 +154,52 @@ def test_a_founder_that_is_no_seed_any_more_leaves_a_gap():
     voter.is_absent()
     voter.context.set_seeds(())
     voter.absence.wake(voter.absence.due)
-    assert voter.gaps == [FIRST_GAP]
+    assert voter.eras == [FIRST_ERA]
 
 
 @pytest.mark.parametrize("options", [{"seeds": ()}, {"seeds": (ME,)}, {"durable": True}, {"votes": False}])
 def test_nobody_is_asked_when_no_cluster_can_have_been_founded_or_others_grant(options):
     voter = Voter(**options)
     assert not voter.is_absent()
-    assert (voter.questions(), voter.gaps, voter.absence.due) == ([], [], inf)
+    assert (voter.questions(), voter.eras, voter.absence.due) == ([], [], inf)
 
 
 def test_no_lease_is_granted_until_the_cluster_has_agreed_on_the_gap():
     voter = Voter()
     for revision in (1, 2):
-        voter.absence.record_gap()
-        voter.absence.record_gap()
-        assert voter.gaps == [Value(GAPS, revision, b"")]
+        voter.absence.begin_era()
+        voter.absence.begin_era()
+        assert voter.eras == [Value(ERA, revision, b"")]
         assert [voter.follow(1.0), voter.follow(1.0)] == [True, False], "the write is new once"
         assert not voter.absence.may_grant(1.0)
-        assert not voter.agree(1.0, writes=voter.gaps)
+        assert not voter.agree(1.0, writes=voter.eras)
         assert voter.absence.may_grant(1.0)
         assert not voter.context.writes
 
 
 def test_a_cluster_without_values_has_no_gaps():
     voter = Voter(values=AgreedValues())
-    voter.absence.record_gap()
-    assert (voter.gaps, voter.absence.may_grant(1.0)) == ([], True)
+    voter.absence.begin_era()
+    assert (voter.eras, voter.absence.may_grant(1.0)) == ([], True)
 
 
 @pytest.mark.parametrize(
-    ("heard_at", "is_gap"), [(10.0 - EMBARGO - 0.01, False), (10.0 - EMBARGO, True), (15.0, True)]
+    ("heard_at", "is_new_era"), [(10.0 - EMBARGO - 0.01, False), (10.0 - EMBARGO, True), (15.0, True)]
 )
-def test_a_rival_shortly_before_or_during_the_absence_leaves_a_gap(heard_at, is_gap):
+def test_a_rival_shortly_before_or_during_the_absence_leaves_a_gap(heard_at, is_new_era):
     voter = Voter([ME])
     voter.absence.on_rival(heard_at)
     voter.follow(10.0, lost=True)
-    assert voter.is_absent(19.0, 20.0) is is_gap
-    assert bool(voter.gaps) is is_gap
+    assert voter.is_absent(19.0, 20.0) is is_new_era
+    assert bool(voter.eras) is is_new_era
 
 
-@pytest.mark.parametrize(("after", "is_gap"), [(EMBARGO - 0.01, True), (EMBARGO, False)])
-def test_the_first_rival_shortly_after_the_absence_leaves_a_gap(after, is_gap):
+@pytest.mark.parametrize(("after", "is_new_era"), [(EMBARGO - 0.01, True), (EMBARGO, False)])
+def test_the_first_rival_shortly_after_the_absence_leaves_a_gap(after, is_new_era):
     voter = Voter([ME])
     voter.is_absent()
-    assert [voter.absence.on_rival(20.0 + after) for _ in range(2)] == [is_gap, False]
-    assert bool(voter.gaps) is is_gap
+    assert [voter.absence.on_rival(20.0 + after) for _ in range(2)] == [is_new_era, False]
+    assert bool(voter.eras) is is_new_era
 
 
 @pytest.mark.parametrize("votes", [True, False])
@@ -207,9 +207,9 @@ def test_a_voter_grants_nothing_while_outranked_and_records_a_gap_afterwards(vot
     voter = Voter(votes=votes)
     voter.context.embargo.restart(0.0, ELSEWHERE, at(9))
     voter.absence.wake(EMBARGO - 0.01)
-    assert (voter.absence.may_grant(EMBARGO - 0.01), voter.gaps) == (False, [])
+    assert (voter.absence.may_grant(EMBARGO - 0.01), voter.eras) == (False, [])
     voter.absence.wake(EMBARGO)
-    assert bool(voter.gaps) is votes
+    assert bool(voter.eras) is votes
 
 
 def test_a_suspended_voter_waits_out_an_embargo_unless_the_others_grant_anyway():
@@ -230,7 +230,7 @@ def test_a_suspension_is_an_absence_from_the_time_of_the_missed_timer():
     assert len(voter.questions()) == 1
     voter.absence.on_rival(40.0)
     voter.absence.on_late_input(41.0, 60.0)
-    assert voter.gaps == [FIRST_GAP]
+    assert voter.eras == [FIRST_ERA]
 
 
 def test_a_process_outside_a_cluster_is_not_absent():
@@ -243,7 +243,7 @@ def test_a_process_outside_a_cluster_is_not_absent():
 def test_another_cluster_knows_nothing_of_the_absence():
     voter = Voter()
     voter.absence.on_late_input(10.0, 30.0)
-    voter.absence.record_gap()
+    voter.absence.begin_era()
     voter.absence.reset()
     assert voter.absence.may_grant(30.0)
     assert not voter.absence.on_rival(30.0)
@@ -265,7 +265,7 @@ def test_a_voter_that_looks_grants_nothing_for_three_probe_timeouts_and_then_exp
 def test_a_member_holds_no_lease_until_its_gap_is_agreed():
     voter = Voter()
     assert voter.absence.may_hold(10.0)
-    voter.absence.record_gap()
+    voter.absence.begin_era()
     assert not voter.absence.may_hold(10.0)
 
 

@@ -17,7 +17,7 @@ def list_until(process, end, *others):
     """Give an answer of the witness each second."""
     for now in range(1, end + 1):
         run(process, now)
-        process.node.listed([at(0), *others], now - 0.5, now)
+        process.node.on_listed([at(0), *others], now - 0.5, now)
 
 
 def has_lease(process):
@@ -28,13 +28,13 @@ def test_a_node_without_a_witness_takes_no_list():
     node = founder().node
     assert node.witness_obstacle(1.0) is None
     with pytest.raises(StateError, match="has no witness"):
-        node.listed([at(0)], 1.0, 1.0)
+        node.on_listed([at(0)], 1.0, 1.0)
 
 
 @pytest.mark.parametrize("create", [Process, joining, founder, evicted])
 def test_a_list_counts_from_the_beginning_of_its_look_up_in_each_state(create):
     node = create(witness_wait=WAIT).node
-    node.listed([at(0)], 1.0, 2.0)
+    node.on_listed([at(0)], 1.0, 2.0)
     assert "has not listed" not in node.witness_obstacle(6.3)
     assert "has not listed" in node.witness_obstacle(6.5)
 
@@ -49,7 +49,7 @@ def test_a_founder_works_once_each_listed_address_has_answered_or_refused(reply)
         number = [probe.sequence for to, probe in process.sent(Probe) if to == at(1)][-1]
         process.hears(ProbeAck(at(1), OTHER, number, None, 0, 0), 13.0)
     elif reply:
-        process.node.send_failed(at(1), 13.0, refused=reply == "refuses")
+        process.node.on_send_failed(at(1), 13.0, refused=reply == "refuses")
     run(process, 16.0)
     assert has_lease(process) == (reply in ("refuses", "answers"))
 
@@ -57,10 +57,10 @@ def test_a_founder_works_once_each_listed_address_has_answered_or_refused(reply)
 @pytest.mark.parametrize(("seed", "founds"), [(0, True), (1, False)])
 def test_an_evicted_first_seed_founds_a_cluster_when_nobody_is_left(seed, founds):
     process = evicted(witness_wait=WAIT)
-    process.node.discovered([at(seed)], 0.0)
+    process.node.on_discovered([at(seed)], 0.0)
     list_until(process, 11)
     assert view(process.node).cluster_id == HERE
-    process.node.listed([at(0)], 12.0, 12.0)
+    process.node.on_listed([at(0)], 12.0, 12.0)
     assert (view(process.node).cluster_id != HERE) == founds
 
 

@@ -36,7 +36,7 @@ class Caller:
                 return pytest.approx(now - 10.0)
             self.probes += [output for output in self.context.outbox.drain() if isinstance(output, Send)]
             for member in map(named, self.answering):
-                self.forcing.heard(ProbeAck(member.endpoint, member.node_id, 0, HERE, self.version, 0, 5))
+                self.forcing.on_heard(ProbeAck(member.endpoint, member.node_id, 0, HERE, self.version, 0, 5))
         raise AssertionError("the roll call does not end")
 
     def reasons(self):
@@ -83,7 +83,7 @@ def test_a_follow_up_waits_for_all_and_rejects_silently():
     caller = Caller([1, 2], follow_up=True)
     assert caller.run() == 8.4
     assert caller.forcing.conclude() is None
-    assert not caller.forcing.installed(FIVE, 20.0)
+    assert not caller.forcing.on_installed(FIVE, 20.0)
     assert caller.reasons() == []
 
 
@@ -100,10 +100,10 @@ def test_it_starts_over_in_a_few_later_configurations():
     caller.run()
     for version in range(8, 8 + REPEATS):
         later = Configuration.of(HERE, version, FIVE.members, 10)
-        assert caller.forcing.installed(later, 20.0)
+        assert caller.forcing.on_installed(later, 20.0)
         assert (caller.forcing.roll.configuration, caller.forcing.due) == (later, 20.0)
         assert caller.forcing.roll.present == {named(0).endpoint}
-    assert not caller.forcing.installed(FIVE, 20.0)
+    assert not caller.forcing.on_installed(FIVE, 20.0)
     assert caller.reasons()[0].startswith("the view kept changing")
 
 
@@ -111,7 +111,7 @@ def test_it_starts_over_in_a_few_later_configurations():
 def test_an_evicted_process_continues_alone_unless_a_peer_is_in_a_cluster(size):
     peer = named(8).endpoint
     caller = Caller(mine=Configuration.of(HERE, 7, [named(0)], 10), peers=[peer])
-    caller.forcing.heard(Probe(peer, OTHER, 0, ELSEWHERE, 3, 0, size))
+    caller.forcing.on_heard(Probe(peer, OTHER, 0, ELSEWHERE, 3, 0, size))
     assert caller.run() == 2.4
     assert {(probe.to, probe.message.target) for probe in caller.probes} == {(peer, ANY_NODE)}
     assert caller.forcing.conclude() == (None if size else [named(0)])

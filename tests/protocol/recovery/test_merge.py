@@ -416,7 +416,7 @@ def test_a_joiner_learns_which_clusters_its_own_has_replaced() -> None:
     state = late._parts.state
     assert isinstance(state, Membership)
     larger = ClusterSummary(old.cluster_id, 99, 0, quorum_lost=False)
-    assert not late._parts.rivals.heard(at(50), larger, stage.now, as_seed=True)
+    assert not late._parts.rivals.on_heard(at(50), larger, stage.now, as_seed=True)
     assert late.stats["merges_started"] == 0
 
 

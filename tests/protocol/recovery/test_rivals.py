@@ -274,7 +274,7 @@ def test_a_durable_voter_without_a_quorum_holds_and_stays(monkeypatch):
 @pytest.mark.parametrize("is_cleared", [False, True])
 def test_a_new_lower_rival_begins_an_embargo_until_the_witness_has_cleared_this_member(is_cleared):
     process = member(1, merge=True, witness_wait=10.0)
-    process.node.listed([at(0), PEER], 0.5, 0.5)
+    process.node.on_listed([at(0), PEER], 0.5, 0.5)
     question = [probe for _, probe in process.sent(Probe)][-1]
     process.hears(ProbeAck(PEER, OTHER, question.sequence, HERE, 7, 0, 3, cleared=is_cleared), 0.5)
     process.hears(ack(2), 1.0)

@@ -122,10 +122,10 @@ def test_a_member_that_is_alone_is_cleared_by_the_answer_itself():
 
 
 def test_a_census_begins_a_new_era(monkeypatch):
-    me, gaps = Replica(), []
-    monkeypatch.setattr(me.context.absence, "record_gap", lambda: gaps.append(me.now))
+    me, eras = Replica(), []
+    monkeypatch.setattr(me.context.absence, "begin_era", lambda: eras.append(me.now))
     me.take_census(A, B)
-    assert gaps == [me.now]
+    assert eras == [me.now]
 
 
 @pytest.mark.parametrize("repeats", [False, True])
@@ -441,10 +441,10 @@ def test_a_forced_cluster_is_no_recovery_by_the_witness():
 
 
 def test_a_cleared_member_takes_no_second_census(monkeypatch):
-    me, gaps = Replica(), []
-    monkeypatch.setattr(me.context.absence, "record_gap", lambda: gaps.append(me.now))
+    me, eras = Replica(), []
+    monkeypatch.setattr(me.context.absence, "begin_era", lambda: eras.append(me.now))
     me.take_census(A, B).lists(times=2 * INFORMED)
-    assert len(gaps) == 1
+    assert len(eras) == 1
 
 
 # the founder

@@ -163,6 +163,6 @@ def test_a_report_is_withdrawn_when_the_subject_has_answered_for_its_lifetime() 
     run(process, 1.0)
     for step in range(10, 20):
         run(process, step / 10)
-        process.node.send_failed(at(1), step / 10, refused=True)
+        process.node.on_send_failed(at(1), step / 10, refused=True)
     process.run_answered(35.0)
     assert process.node.stats["reports_withdrawn"] == 1

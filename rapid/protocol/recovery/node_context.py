@@ -1,0 +1,40 @@
+"""The part of ``Context`` that ``Absence`` and ``Witness`` use. It owns both, so they cannot import it."""
+
+from collections import Counter
+from random import Random
+from typing import Protocol
+
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import Endpoint, NodeId
+from rapid.protocol.epoch.gossip import Gossip
+from rapid.protocol.options import NodeOptions
+from rapid.protocol.outbox import Outbox
+from rapid.protocol.own_writes import OwnWrites
+from rapid.protocol.recovery.embargo import Embargo
+from rapid.protocol.recovery.lineage import Lineage
+from rapid.settings import Settings
+
+
+class NodeContext(Protocol):
+    """See :class:`rapid.protocol.context.Context` for each attribute."""
+
+    me: Endpoint
+    options: NodeOptions
+    settings: Settings
+    rng: Random
+    outbox: Outbox
+    stats: Counter[str]
+    configuration: Configuration | None
+    gossip: Gossip | None
+    quorum_lost: bool
+    lineage: Lineage
+    embargo: Embargo
+    writes: OwnWrites
+
+    @property
+    def node_id(self) -> NodeId: ...
+    @property
+    def founder(self) -> Endpoint | None: ...
+    @property
+    def remembers(self) -> bool: ...
+    def probe_address(self, endpoint: Endpoint, sequence: int = 0) -> None: ...
