@@ -5,18 +5,18 @@ from __future__ import annotations
 import random
 import socket
 
-_PORTS = range(20000, 32000)
+PORTS = range(20000, 32000)
 """Below the range of ephemeral ports."""
 
 
 def free_addresses(count: int, host: str = "127.0.0.1") -> list[str]:
     """Return addresses that are free for TCP and UDP now. Another process may still take one first."""
     found: list[str] = []
-    first = random.choice(_PORTS)
-    for offset in range(len(_PORTS)):
+    first = random.choice(PORTS)
+    for offset in range(len(PORTS)):
         if len(found) == count:
             break
-        port = _PORTS[(first + offset) % len(_PORTS)]
+        port = PORTS[(first + offset) % len(PORTS)]
         if _is_free(host, port, socket.SOCK_STREAM) and _is_free(host, port, socket.SOCK_DGRAM):
             found.append(f"{host}:{port}")
     return found

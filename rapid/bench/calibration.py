@@ -10,7 +10,7 @@ from math import inf, log
 from statistics import fmean, median
 
 from rapid.bench import results
-from rapid.bench.experiments import share
+from rapid.bench.experiments import count_victims
 from rapid.bench.runs import Run
 from rapid.bench.store import OK
 from rapid.errors import RapidError
@@ -64,9 +64,10 @@ def measured(runs: Iterable[Run]) -> list[Measured]:
     """Combine the successful runs of this library by size. Raises :class:`RapidError` when there are none.
 
     Where runs of one size had different options, those with the options of the last crash count. The runs of
-    the agent count if there are any, and otherwise those of the plain program.
+    the agent count if there are any, and otherwise those of the plain program. Slowed runs, and those whose
+    members shared processes, do not count.
     """
-    runs = list(runs)
+    runs = [run for run in runs if run.layout.is_plain]
     system = "rapid" if any(run.system == "rapid" for run in runs) else "rapid-embedded"
     by_size: dict[int, list[Run]] = {}
     for run in runs:
@@ -87,7 +88,7 @@ def _combined(nodes: int, runs: Sequence[Run]) -> Measured:
     for run in alike:
         for name, value in _figures(run):
             found.setdefault(name, []).append(value)
-    crashed = share(nodes, options["fraction"]) if crashes else 0
+    crashed = count_victims(nodes, options) if crashes else 0
     figures = {name: median(values) for name, values in found.items()}
     return Measured(nodes, len(alike), crashed, options["settle"], figures)
 

@@ -75,7 +75,8 @@ def summary(sections: Iterable[Section]) -> tuple[list[str], list[list[str]]]:
             ]
             ranked = sorted(cells, key=lambda cell: statistics.median(cell.column(name)))
             if ranked:
-                rows.append([experiment, str(nodes), find_title(name), *_lead(ranked, name)])
+                case = ranked[0].runs[0].layout.annotate(experiment)
+                rows.append([case, str(nodes), find_title(name), *_lead(ranked, name)])
     return header, rows
 
 
@@ -134,7 +135,7 @@ def _values(runs: Iterable[Run]) -> dict[tuple[str, str, int, str], dict[str, li
     found: dict[tuple[str, str, int, str], dict[str, list[float]]] = {}
     for run in split_sequences(runs):
         if run.outcome == OK:
-            system = f"{run.system} {run.variant}".strip()
+            system = run.layout.annotate(f"{run.system} {run.variant}".strip())
             samples = found.setdefault((run.experiment, system, run.nodes, run.options), {})
             for name, value in compute_values(run).items():
                 samples.setdefault(name, []).append(value)

@@ -74,17 +74,21 @@ class Deployment(Protocol):
 class LocalDeployment:
     """Processes on this machine: on loopback, or with a ``network`` each in its own namespace.
 
-    ``source`` is a directory with another version of the package, which the members then run.
+    ``source`` is a directory with another version of the package, which the members then run. ``logs`` is a
+    directory that gets the standard error of each process.
     """
 
     at_once = AT_ONCE
     hosts = ()
 
-    def __init__(self, fleet: Fleet, data: Path, network: Network | None, source: Path | None) -> None:
+    def __init__(
+        self, fleet: Fleet, data: Path, network: Network | None, source: Path | None, logs: Path | None = None
+    ) -> None:
         self.fleet = fleet
         self.data = data
         self._network = network
         self._source = source
+        self._logs = logs
         self._hosts = {f"{host.address}:{_PORT}": host for host in network.hosts} if network else {}
 
     def allocate(self, count: int) -> list[str]:
@@ -93,6 +97,10 @@ class LocalDeployment:
     async def launch(self, command: Sequence[str], name: str, address: str, *, faulty: bool) -> AgentProcess:
         if self._source is not None:
             command = with_python(command, sys.executable, str(self._source))
+        if self._logs is not None:
+            self._logs.mkdir(parents=True, exist_ok=True)
+            log = self._logs / f"{len(self.fleet.agents)}-{name}.log".replace(":", "-")
+            command = ["sh", "-c", 'exec "$@" 2>"$0"', str(log), *command]
         host = self._hosts.get(address)
         # a secret in the user's shell would turn TLS on for the agent, and for no other peer
         environment = {key: value for key, value in os.environ.items() if not key.startswith("RAPID_SECRET")}

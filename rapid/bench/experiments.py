@@ -34,6 +34,11 @@ def share(nodes: int, fraction: float) -> int:
     return max(1, round(nodes * fraction))
 
 
+def count_victims(nodes: int, options: Options) -> int:
+    """Return the number of members that fail at once in a run with these options."""
+    return share(nodes, options["fraction"]) if "fraction" in options else int(options.get("kill", 0))
+
+
 async def bootstrap(trial: Trial, options: Options) -> None:
     """All processes join at once. In the following pause no view should change."""
     await trial.form()
@@ -59,18 +64,13 @@ async def freeze(trial: Trial, options: Options) -> None:
 
 
 async def _lose(trial: Trial, options: Options, how: Callable[[Sequence[AgentProcess]], None]) -> None:
-    victims = trial.random.sample(_list_candidates(trial), share(trial.nodes, options["fraction"]))
+    victims = trial.choose_victims(count_victims(trial.nodes, options))
     trial.measure("killed")
     how(victims)
-    await trial.agree(len(trial.members))
+    await trial.agree(trial.size)
     trial.measure("agreed")
     await trial.wait(options["settle"], "settling")
     trial.measure("settled")
-
-
-def _list_candidates(trial: Trial) -> list[AgentProcess]:
-    """Return the members that may fail. Of few voters, at most a minority may, so that a quorum remains."""
-    return trial.members[min(trial.peer.voters, trial.nodes) // 2 + 1 :]
 
 
 async def idle(trial: Trial, options: Options) -> None:
@@ -125,6 +125,7 @@ def _chain(names: Sequence[str]) -> Steps:
 
 _PHASES = {"bootstrap": bootstrap, "idle": _idle_later, "crash": crash, "freeze": freeze, "churn": churn}
 SEQUENCES = {
+    "bootstrap-crash": ("bootstrap", "crash"),
     "lifecycle": ("bootstrap", "idle", "crash"),
     "lifecycle-long": ("bootstrap", "idle", "crash", "freeze", "churn"),
 }
@@ -152,6 +153,9 @@ EXPERIMENTS = {
         name: Experiment(f"every link loses {percent} %", noise(percent), ("settle", "fault"), True)
         for name, percent in NOISE.items()
     },
+    "bootstrap-crash": Experiment(
+        "bootstrap and crash on one cluster", _chain(SEQUENCES["bootstrap-crash"]), ("settle", "fraction")
+    ),
     "lifecycle": Experiment(
         "bootstrap, idle and crash on one cluster",
         _chain(SEQUENCES["lifecycle"]),
@@ -163,6 +167,8 @@ EXPERIMENTS = {
         ("settle", "window", "fraction", "restarts"),
     ),
 }
+ANY_LAYOUT = ("bootstrap", "crash", "freeze", "idle", "bootstrap-crash", "lifecycle")
+"""The experiments in which members can share processes, and timers can be slowed."""
 GROUPS = {
     "all": tuple(name for name in EXPERIMENTS if name not in (*SEQUENCES, *NOISE)),
     "noise": tuple(NOISE),

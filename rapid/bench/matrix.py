@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from rapid.bench import simulated
 from rapid.bench.experiments import EXPERIMENTS
+from rapid.bench.layout import Layout
 from rapid.bench.peers import Peer, named
 from rapid.bench.store import Plan
 
@@ -21,7 +22,9 @@ class Matrix:
     simulated: Sequence[int]
     runs: int
     options: Mapping[str, float]
-    limit: float
+    limit: float | None
+    layouts: Mapping[int, Layout] = field(default_factory=dict)
+    """By size. Other sizes have the plain layout."""
 
     def plans(self) -> Iterator[Plan]:
         """Yield the runs in order. The systems alternate, so that load on the machine affects all alike.
@@ -41,5 +44,10 @@ class Matrix:
                         yield self._plan(experiment, simulated.SYSTEM, version, nodes, number)
 
     def _plan(self, experiment: str, system: str, version: str, nodes: int, number: int) -> Plan:
-        options = tuple((name, self.options[name]) for name in EXPERIMENTS[experiment].options)
-        return Plan(experiment, system, version, nodes, number, options)
+        options = {name: self.options[name] for name in EXPERIMENTS[experiment].options}
+        if "fraction" in options and "kill" in self.options:
+            del options["fraction"]
+            options["kill"] = self.options["kill"]
+        if system != simulated.SYSTEM:
+            options |= self.layouts.get(nodes, Layout()).as_options()
+        return Plan(experiment, system, version, nodes, number, tuple(options.items()))

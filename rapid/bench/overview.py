@@ -28,7 +28,8 @@ def format_overview(found: Sequence[Section]) -> list[str]:
                 values = cell.column(name)
                 # a system without results keeps one row, which says why
                 if values or number == 0:
-                    case = [experiment, cell.runs[0].system, str(cell.nodes), cell.outcome]
+                    run = cell.runs[0]
+                    case = [experiment, run.layout.annotate(run.system), str(cell.nodes), cell.outcome]
                     rows.append([*case, find_title(name), *_summarize(values)])
     return table(HEADERS, rows) if rows else []
 

@@ -25,6 +25,21 @@ NEEDS_CHECKOUT = (
 
 
 @dataclass(frozen=True, slots=True)
+class Footprint:
+    """Rough costs: the bytes of a process, a member and an entry in its view, and a member's descriptors."""
+
+    process: float
+    member: float
+    entry: float
+    descriptors: int
+
+
+_RAPID = Footprint(24e6, 1.2e6, 800, 24)
+_MEMBERLIST = Footprint(3e6, 0.5e6, 1500, 4)
+_KINSHIP = Footprint(12e6, 0.5e6, 1000, 4)
+
+
+@dataclass(frozen=True, slots=True)
 class Peer:
     """One membership library, or one variant of its settings.
 
@@ -37,6 +52,7 @@ class Peer:
         gives_up: Whether a join times out, so that the agent needs ``--join-timeout``.
         lists_members: Whether the agent prints member lists, and accepts ``--no-members``.
         voters: The number of members that vote, which are the first to start. 0 means all.
+        footprint: What it needs of a machine. Rapid's stands in where none was measured.
     """
 
     name: str
@@ -49,6 +65,12 @@ class Peer:
     gives_up: bool = False
     lists_members: bool = True
     voters: int = 0
+    footprint: Footprint = _RAPID
+
+    @property
+    def has_groups(self) -> bool:
+        """Whether it has a program that runs several members, and can slow their timers."""
+        return bool(self.module) or self.folder.startswith(("memberlist", "kinship", "release"))
 
     def build_command(self, into: Path = BUILT) -> list[str]:
         """Return the command that builds the peer. Repeating a build is cheap."""
@@ -65,6 +87,13 @@ class Peer:
         seed_options = [part for seed in seeds for part in ("--seed", seed)]
         return [*program, "--listen", listen, *seed_options, *self.options, *options]
 
+    def group_command(self, addresses: Sequence[str], seed: str, *options: str) -> list[str]:
+        """Return the command that starts a process with a member at each address."""
+        built = [str(BUILT / self.folder / "group")]
+        program = _python("rapid.bench.embedded.group") if self.module else built
+        listen = [part for address in addresses for part in ("--listen", address)]
+        return [*program, *listen, "--seed", seed, *self.options, *options]
+
     def role_options(self, index: int) -> list[str]:
         """Return the options of the member at this place in the order of starts."""
         return ["--no-vote"] if 0 < self.voters <= index else []
@@ -80,9 +109,9 @@ class Peer:
 PEERS = (
     Peer("rapid", __version__, module=("rapid", "agent", "--json"), gives_up=True, lists_members=False),
     Peer("rapid-embedded", __version__, module=("rapid.bench.embedded.agent",), gives_up=True),
-    Peer("memberlist", "0.7.0", "memberlist"),
-    Peer("kinship", "0.4.0", "kinship"),
-    Peer("kinship-raised", "0.4.0", "kinship", options=("--raise-stream-limit",)),
+    Peer("memberlist", "0.7.0", "memberlist", footprint=_MEMBERLIST),
+    Peer("kinship", "0.4.0", "kinship", footprint=_KINSHIP),
+    Peer("kinship-raised", "0.4.0", "kinship", footprint=_KINSHIP, options=("--raise-stream-limit",)),
     Peer("zookeeper", "3.8.0", "zookeeper", needs_server=True),
     Peer("pekko", "1.7.0", "pekko"),
     Peer("casty", "0.30.2", "casty"),

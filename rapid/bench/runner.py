@@ -11,6 +11,7 @@ from rapid.agent.fleet import Overdue
 from rapid.bench import simulated
 from rapid.bench.deployment import HostError
 from rapid.bench.experiments import EXPERIMENTS, NOISE
+from rapid.bench.group_trial import GroupTrial
 from rapid.bench.origin import Origin
 from rapid.bench.peers import named
 from rapid.bench.progress import Progress
@@ -20,12 +21,20 @@ from rapid.bench.testbed import LocalTestbed, Testbed
 from rapid.bench.trial import Trial
 from rapid.errors import RapidError
 
+LIMIT = 120.0
+"""The default seconds for a step. They are slowed like the timers."""
 STORED = "already stored"
 """The outcome of a plan that was skipped on resuming. It is counted, but never written."""
 
 
 def run_plans(
-    plans: Iterable[Plan], limit: float, testbed: Testbed, store: Store, session: int, *, resume: bool = False
+    plans: Iterable[Plan],
+    limit: float | None,
+    testbed: Testbed,
+    store: Store,
+    session: int,
+    *,
+    resume: bool = False,
 ) -> dict[str, int]:
     """Execute the plans, and return the number of each outcome. A step may take ``limit`` seconds.
 
@@ -39,7 +48,8 @@ def run_plans(
     with Progress(len(pending)) as progress:
         for plan in pending:
             progress.begin(str(plan))
-            outcome, problem = _execute(plan, limit, testbed, store, session, progress)
+            seconds = LIMIT * plan.layout.slow if limit is None else limit
+            outcome, problem = _execute(plan, seconds, testbed, store, session, progress)
             outcomes[outcome] += 1
             progress.end(f"{plan}: {outcome}{f': {problem}' if problem else ''}")
     return dict(outcomes)
@@ -113,7 +123,10 @@ def _measure(
         nonlocal trial
         count = plan.nodes + peer.needs_server
         async with testbed.deploy(label, count, faults=experiment.networks) as deployment:
-            trial = Trial(deployment, peer, plan.nodes, limit, plan.number, progress)
+            if plan.layout.is_plain:
+                trial = Trial(deployment, peer, plan.nodes, limit, plan.number, progress)
+            else:
+                trial = GroupTrial(deployment, plan, limit, progress)
             try:
                 await experiment.run(trial, dict(plan.options))
             except Overdue:

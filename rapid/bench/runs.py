@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
 
+from rapid.bench.layout import Layout
 from rapid.bench.origin import Origin
 from rapid.bench.store import FAILED, OK, Store
 from rapid.bench.trial import SERVER
@@ -62,6 +64,11 @@ class Run:
     moments: list[Moment]
     variant: str = ""
     measurements: dict[str, float] = field(default_factory=dict)
+
+    @property
+    def layout(self) -> Layout:
+        """How its members shared processes, and how much they were slowed."""
+        return Layout.of(json.loads(self.options))
 
     @property
     def counts(self) -> bool:

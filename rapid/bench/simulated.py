@@ -5,7 +5,7 @@ Time is virtual and computation takes none of it, so the results show the protoc
 
 from __future__ import annotations
 
-from rapid.bench.experiments import Options, share
+from rapid.bench.experiments import Options, count_victims
 from rapid.bench.meter import Moment
 from rapid.bench.store import Process
 from rapid.bench.trial import FOUNDER, JOINER
@@ -41,7 +41,7 @@ def freeze(nodes: int, seed: int, options: Options) -> Measured:
 def _lose(nodes: int, seed: int, options: Options, *, silent: bool) -> Measured:
     world, moments = _formed(nodes, seed)
     world.run(options["settle"])
-    victims = sample_running(world, share(nodes, options["fraction"]))
+    victims = sample_running(world, count_victims(nodes, options))
     killed = world.now
     moments.append(_moment("killed", world))
     world.crash(victims, silent=silent)

@@ -10,14 +10,15 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from rapid.bench.meter import Moment
+from rapid.bench.layout import Layout
+from rapid.bench.meter import Moment, Usage
 from rapid.bench.origin import Origin
 from rapid.errors import RapidError
 
 RUNNING, OK, FAILED, MISSING, INTERRUPTED = "running", "ok", "failed", "missing", "interrupted"
 SPOILED = "spoiled"
 """The outcome of a run in which a host failed. Its measurements are stored, but no figure uses them."""
-_FORMAT = 3
+_FORMAT = 4
 _BUSY_TIMEOUT = 120.0
 """Seconds to wait for another benchmark that writes to the same file."""
 SCHEMA = """
@@ -138,11 +139,18 @@ create table measurements (
     value real not null
 ) strict;
 """
+_TO_FORMAT_4 = """
+pragma user_version = 4;
+
+-- The options of a run may have slow and members_per_process, which are 1 if absent, and kill instead of
+-- fraction. Each member of a shared process has a row in processes, and an equal part of the samples.
+alter table processes add column inside integer references processes /* the first member of its process */;
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A process of a run. ``group`` is its key in the usage of a moment."""
+    """A member or server of a run. ``group`` is the key of its process in the usage of a moment."""
 
     name: str
     role: str
@@ -181,8 +189,13 @@ class Plan:
     options: tuple[tuple[str, float], ...] = ()
     variant: str = ""
 
+    @property
+    def layout(self) -> Layout:
+        """How its members share processes, and how much they are slowed."""
+        return Layout.of(dict(self.options))
+
     def __str__(self) -> str:
-        return f"{self.experiment} of {self.nodes} {self.system}, run {self.number}"
+        return f"{self.experiment} of {self.nodes} {self.layout.annotate(self.system)}, run {self.number}"
 
 
 class Store:
@@ -222,7 +235,7 @@ class Store:
     def _migrate(self, file: Path) -> None:
         if not self.rows("select 1 from sqlite_master"):
             self._execute_script(SCHEMA)
-        for old, script in enumerate((_TO_FORMAT_2, _TO_FORMAT_3), 1):
+        for old, script in enumerate((_TO_FORMAT_2, _TO_FORMAT_3, _TO_FORMAT_4), 1):
             if self._read_format() == old:
                 self._execute_script(script)
         if (found := self._read_format()) != _FORMAT:
@@ -271,8 +284,9 @@ class Store:
     ) -> None:
         """Store the end of a run with all its measurements, in one transaction."""
         with self._db as db:
-            ids: dict[int, int] = {}
+            ids: dict[int, list[int]] = {}
             for process in processes:
+                together = ids.setdefault(process.group, [])
                 row = {
                     "run": run,
                     "name": process.name,
@@ -280,8 +294,10 @@ class Store:
                     "started": process.started,
                     "killed": process.killed,
                     "host": process.host,
+                    "inside": together[0] if together else None,
                 }
-                key = ids[process.group] = _insert(db, "processes", row)
+                key = _insert(db, "processes", row)
+                together.append(key)
                 db.executemany(
                     "insert into views values (?, ?, ?)", [(key, at, size) for at, size in process.views]
                 )
@@ -300,8 +316,9 @@ class Store:
                 }
                 key = _insert(db, "moments", row | traffic)
                 samples = [
-                    (key, ids[group], used.user, used.system, used.rss, used.pss)
+                    (key, member, *_divide(used, len(ids[group])))
                     for group, used in moment.usage.items()
+                    for member in ids[group]
                 ]
                 db.executemany("insert into samples values (?, ?, ?, ?, ?, ?)", samples)
             for name, value in (measurements or {}).items():
@@ -341,6 +358,11 @@ class Store:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def _divide(used: Usage, members: int) -> tuple[float | None, ...]:
+    memory = (None if size is None else size // members for size in (used.rss, used.pss))
+    return used.user / members, used.system / members, *memory
 
 
 def _insert(db: sqlite3.Connection, table: str, row: dict[str, Any]) -> int:

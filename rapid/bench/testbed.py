@@ -47,12 +47,18 @@ class Testbed(Protocol):
 
 
 class LocalTestbed:
-    """This machine. ``source`` is a directory with another version of the package, for the members."""
+    """This machine. ``source`` is a directory with another version of the package, for the members.
 
-    def __init__(self, origin: Origin, missing: Mapping[str, str], source: Path | None = None) -> None:
+    ``logs`` gets a directory for each run, with the standard error of its processes.
+    """
+
+    def __init__(
+        self, origin: Origin, missing: Mapping[str, str], source: Path | None = None, logs: Path | None = None
+    ) -> None:
         self.origin = origin
         self.missing = missing
         self._source = source
+        self._logs = logs
 
     @cached_property
     def fault_obstacle(self) -> str | None:
@@ -65,7 +71,9 @@ class LocalTestbed:
     async def deploy(self, label: str, count: int, *, faults: bool) -> AsyncIterator[Deployment]:
         with tempfile.TemporaryDirectory() as data, Network(count) if faults else nullcontext() as network:
             async with Fleet() as fleet:
-                yield LocalDeployment(fleet, Path(data), network, self._source)
+                yield LocalDeployment(
+                    fleet, Path(data), network, self._source, self._logs and self._logs / label
+                )
 
 
 @contextmanager
@@ -74,11 +82,13 @@ def open_testbed(
     inventory: Path | None = None,
     export: Export | None = None,
     logs: Path = Path("logs"),
+    *,
+    keep_logs: bool = False,
 ) -> Iterator[Testbed]:
     """Build the peers, and set up the inventory's hosts, whose logs are fetched into ``logs`` at the end.
 
     Without an inventory, this process moves to a network of its own for good. With ``export``, the members
-    of this package run that version.
+    of this package run that version. With ``keep_logs``, this machine writes to ``logs`` too.
     """
     if inventory is not None:
         from rapid.bench.hosts.playbook import require_ansible
@@ -100,7 +110,9 @@ def open_testbed(
             " not create a network namespace; root may",
             file=sys.stderr,
         )
-    yield LocalTestbed(_origin(network, export), missing, export.source if export else None)
+    yield LocalTestbed(
+        _origin(network, export), missing, export.source if export else None, logs if keep_logs else None
+    )
 
 
 def _origin(network: str, export: Export | None) -> Origin:

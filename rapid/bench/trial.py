@@ -7,6 +7,7 @@ import random
 import signal
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from rapid.agent.fleet import KILL, AgentProcess
@@ -83,6 +84,15 @@ class Trial:
         """The members without the founder, which the others may need as a seed."""
         return self.members[1:]
 
+    @property
+    def size(self) -> int:
+        """The number of members that the trial has not ended."""
+        return len(self.members)
+
+    def choose_victims(self, count: int) -> list[AgentProcess]:
+        """Return the processes of this many members. Of a few voters, a majority is spared."""
+        return self.random.sample(self.members[min(self.peer.voters, self.nodes) // 2 + 1 :], count)
+
     def processes(self) -> list[Process]:
         """Return every process of the trial, with its reported views."""
         return [
@@ -115,16 +125,23 @@ class Trial:
         if with_faulty:
             self._faulty = self.random.choice(addresses[1:])
         for address in addresses:
-            starting = [agent for agent in self.members if not agent.is_ready]
-            while len(starting) >= self.deployment.at_once:
-                await self.until(lambda agent: agent.is_ready, starting[:1], "not ready")
-                starting = [agent for agent in starting if not agent.is_ready]
+            await self._wait_for_room()
             await self.start(address, JOINER if self.members else FOUNDER)
             self._progress.step("starting", len(self.members), self.nodes)
         await self.until(lambda agent: agent.is_ready, self.members, "not ready")
         founder, *joiners = self.members
         founder.release()
         await self.until(lambda agent: agent.size == 1, [founder], "no view of itself")
+        await self._join(joiners)
+
+    async def _wait_for_room(self) -> None:
+        """Wait until another process may start."""
+        starting = [agent for agent in self.members if not agent.is_ready]
+        while len(starting) >= self.deployment.at_once:
+            await self.until(lambda agent: agent.is_ready, starting[:1], "not ready")
+            starting = [agent for agent in starting if not agent.is_ready]
+
+    async def _join(self, joiners: Sequence[AgentProcess]) -> None:
         self.measure("released")
         self._postpone_moment(self.deployment.release(joiners))
         await self.agree(self.nodes)
@@ -215,11 +232,8 @@ class Trial:
         self, condition: Callable[[AgentProcess], bool], agents: Sequence[AgentProcess], missing: str
     ) -> None:
         """Wait until the condition holds for each of these members."""
-        showing = asyncio.create_task(self._show_progress(condition, agents, missing))
-        try:
+        with self._showing(f"waiting ({missing})", lambda: sum(map(condition, agents)), len(agents)):
             await self.deployment.fleet.until_each(condition, agents, self.limit, missing)
-        finally:
-            showing.cancel()
 
     async def wait(self, seconds: float, why: str) -> None:
         """Wait for some seconds, and show the progress."""
@@ -250,9 +264,15 @@ class Trial:
             if participant.agent in agents:
                 participant.killed = at
 
-    async def _show_progress(
-        self, condition: Callable[[AgentProcess], bool], agents: Sequence[AgentProcess], missing: str
-    ) -> None:
-        while True:
-            self._progress.step(f"waiting ({missing})", sum(map(condition, agents)), len(agents))
-            await asyncio.sleep(_PROGRESS_INTERVAL)
+    @contextmanager
+    def _showing(self, what: str, count: Callable[[], int], total: int) -> Iterator[None]:
+        async def show() -> None:
+            while True:
+                self._progress.step(what, count(), total)
+                await asyncio.sleep(_PROGRESS_INTERVAL)
+
+        showing = asyncio.create_task(show())
+        try:
+            yield
+        finally:
+            showing.cancel()

@@ -9,19 +9,20 @@ import sys
 import tempfile
 from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 
 from rapid.agent.table import table
-from rapid.bench import calibration, comparison, matrix
+from rapid.bench import calibration, capacity, comparison, matrix
 from rapid.bench import report as reports
 from rapid.bench.commit import export
-from rapid.bench.experiments import COLD, EXPERIMENTS, GROUPS
+from rapid.bench.experiments import ANY_LAYOUT, COLD, EXPERIMENTS, GROUPS
+from rapid.bench.layout import Layout
 from rapid.bench.overview import format_overview, warn_of_others
 from rapid.bench.peers import PEERS, Peer, named
 from rapid.bench.progress import followed
-from rapid.bench.runner import load_results, run_plans
+from rapid.bench.runner import LIMIT, load_results, run_plans
 from rapid.bench.runs import Run, load
 from rapid.bench.sections import sections
 from rapid.bench.store import FAILED, MISSING, SPOILED, Store
@@ -153,9 +154,8 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
     add(
         "--limit",
         type=duration,
-        default=120.0,
         metavar="SECONDS",
-        help="give up on a step after this long (%(default)g)",
+        help=f"give up on a step after this long ({LIMIT:g}, times the factor of --slow)",
     )
     add(
         "--settle",
@@ -165,13 +165,15 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
         help="pause between two steps (%(default)g)",
     )
     add("--window", type=duration, default=60.0, metavar="SECONDS", help="duration of idle (%(default)g)")
-    add(
+    victims = parser.add_mutually_exclusive_group()
+    victims.add_argument(
         "--fraction",
         type=float,
         default=0.1,
         metavar="F",
         help="fraction of the members that crash kills and freeze stops (%(default)g)",
     )
+    victims.add_argument("--kill", type=_positive, metavar="N", help="their number, instead of a fraction")
     add(
         "--fault",
         type=duration,
@@ -198,6 +200,24 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help=f"measure bootstrap from the start of the processes; the report calls it {COLD}",
     )
+    crowded, where = capacity.CROWDED, "if this machine cannot run that many separate processes"
+    add(
+        "--members-per-process",
+        type=_positive,
+        metavar="N",
+        help=f"the most members that share a process (1, or {crowded.members_per_process} {where})",
+    )
+    add(
+        "--slow",
+        type=_factor,
+        metavar="FACTOR",
+        help=f"multiply the timers of every system by this factor (1, or {crowded.slow:g} {where})",
+    )
+    add(
+        "--keep-logs",
+        action="store_true",
+        help="write the members' standard error beside the results, to bench-logs for bench.sqlite",
+    )
     parser.set_defaults(action=_run)
 
 
@@ -211,7 +231,17 @@ def _run(args: argparse.Namespace) -> int:
         name: float(getattr(args, name))
         for name in ("settle", "window", "fraction", "restarts", "fault", "period")
     }
-    asked = matrix.Matrix(names, args.peers, args.nodes, args.simulated, args.runs, options, args.limit)
+    if args.kill is not None:
+        options["kill"] = args.kill
+        if 2 * args.kill >= (least := min([*args.nodes, *args.simulated])):
+            raise RapidError(
+                f"--kill {args.kill}: expected less than half of {least}, so that a majority stays"
+            )
+    machine = capacity.read_machine()
+    layouts = {nodes: _choose_layout(args, names, nodes, machine) for nodes in args.nodes}
+    asked = matrix.Matrix(
+        names, args.peers, args.nodes, args.simulated, args.runs, options, args.limit, layouts
+    )
     if not 0 < args.fraction < 0.5:
         raise RapidError(
             f"--fraction {args.fraction:g}: expected between 0 and 0.5, so that a majority stays"
@@ -220,6 +250,11 @@ def _run(args: argparse.Namespace) -> int:
         raise RapidError(f"--period {args.period:g}: expected more than 0")
     if args.commit is not None and args.simulated:
         raise RapidError("--commit and --simulated do not combine: the simulator runs only this version")
+    if args.inventory is None:
+        real = (plan for plan in asked.plans() if any(plan.system == peer.name for peer in args.peers))
+        for line in dict.fromkeys(capacity.require_room(plan, machine) for plan in real):
+            print(line, file=sys.stderr)
+        capacity.allow_all_descriptors()
     for number in (signal.SIGTERM, signal.SIGHUP):
         # handled like Ctrl-C, after which the current run is stored
         signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
@@ -231,7 +266,9 @@ def _run(args: argparse.Namespace) -> int:
             peers = [replace(peer, version=exported.version) if peer.module else peer for peer in asked.peers]
             asked = replace(asked, peers=peers)
         logs = args.db.with_name(f"{args.db.stem}-logs")
-        testbed = stack.enter_context(open_testbed(asked.peers, args.inventory, exported, logs))
+        testbed = stack.enter_context(
+            open_testbed(asked.peers, args.inventory, exported, logs, keep_logs=args.keep_logs)
+        )
         session = store.session(testbed.origin)
         try:
             outcomes = run_plans(asked.plans(), asked.limit, testbed, store, session, resume=args.resume)
@@ -242,6 +279,25 @@ def _run(args: argparse.Namespace) -> int:
     for name, problem in testbed.missing.items():
         print(f"{MISSING}: {name}: {problem}", file=sys.stderr)
     return 1 if FAILED in outcomes or SPOILED in outcomes else 0
+
+
+def _choose_layout(
+    args: argparse.Namespace, experiments: Sequence[str], nodes: int, machine: capacity.Machine
+) -> Layout:
+    """Return the layout of one size. Raises RapidError if the options ask for one that is not possible."""
+    obstacles = [
+        *(["--inventory"] if args.inventory else []),
+        *(name for name in experiments if name not in ANY_LAYOUT),
+        *(peer.name for peer in args.peers if not peer.has_groups),
+    ]
+    default = Layout() if obstacles else capacity.choose_layout(nodes, args.peers, machine)
+    layout = Layout(args.members_per_process or default.members_per_process, args.slow or default.slow)
+    if obstacles and not layout.is_plain:
+        raise RapidError(
+            f"--members-per-process and --slow do not work with {', '.join(obstacles)}; they work on one"
+            f" machine, with Rapid, memberlist and kinship, for {', '.join(ANY_LAYOUT)}"
+        )
+    return layout
 
 
 def _print_results(runs: Sequence[Run]) -> None:
@@ -333,6 +389,13 @@ def _positive(text: str) -> int:
     if not (text.isascii() and text.isdigit() and int(text) > 0):
         raise argparse.ArgumentTypeError(f"{text!r}: expected a positive whole number")
     return int(text)
+
+
+def _factor(text: str) -> float:
+    with suppress(ValueError):
+        if 1 <= float(text) <= 1000:
+            return float(text)
+    raise argparse.ArgumentTypeError(f"{text!r}: expected a number from 1 to 1000")
 
 
 def _peers(text: str) -> list[Peer]:

@@ -1,0 +1,63 @@
+"""The options and output of a process with several members, as benchmarks/peers/README.md describes them.
+
+It uses only the standard library, because it also runs in the environments of other libraries.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import os
+import sys
+import threading
+import time
+
+_BATCH = 0.1
+"""Seconds for which views are collected into one line."""
+
+
+def create_parser(description: str) -> argparse.ArgumentParser:
+    """Return a parser of the options that every such program has."""
+    parser = argparse.ArgumentParser(description=description)
+    parser.add_argument("--listen", action="append", required=True, metavar="HOST:PORT", help="per member")
+    parser.add_argument("--seed", required=True, metavar="HOST:PORT")
+    parser.add_argument("--slow", type=float, default=1.0, metavar="FACTOR", help="multiply all timers")
+    return parser
+
+
+async def wait_for_release() -> None:
+    """Report that all members listen, and wait for a line of input. The process exits when the input ends."""
+    loop, released = asyncio.get_running_loop(), asyncio.Event()
+
+    def read() -> None:
+        while os.read(sys.stdin.fileno(), 4096):
+            loop.call_soon_threadsafe(released.set)
+        os._exit(1)
+
+    threading.Thread(target=read, name="standard input", daemon=True).start()
+    _print_event("listening")
+    await released.wait()
+
+
+class ViewPrinter:
+    """Prints every view of ``count`` members with its own time, many to a line."""
+
+    def __init__(self, count: int) -> None:
+        self._sizes = [0] * count
+        self._pending: list[float] = []
+
+    def add(self, member: int, size: int) -> None:
+        """Record that the member with this index has a new view."""
+        if not self._pending:
+            asyncio.get_running_loop().call_later(_BATCH, self._flush)
+        self._sizes[member] = size
+        self._pending += (member, time.time(), size)
+
+    def _flush(self) -> None:
+        _print_event("views", sizes=self._sizes, views=self._pending)
+        self._pending.clear()
+
+
+def _print_event(event: str, **fields: object) -> None:
+    print(json.dumps({"t": time.time(), "event": event, **fields}), flush=True)

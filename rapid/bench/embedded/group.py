@@ -1,0 +1,63 @@
+"""Several members in one process, each with its own port, connections and caches."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import logging
+import os
+from dataclasses import asdict
+from importlib import import_module
+
+import rapid
+from rapid.bench.embedded.caches import SeparateCaches
+from rapid.bench.embedded.contract import ViewPrinter, create_parser, wait_for_release
+
+
+def slow_settings(factor: float, patience: float) -> rapid.Settings:
+    """Return the defaults with every time multiplied, and a ``join_timeout`` of at least ``patience``."""
+    usual = asdict(rapid.Settings.lan())
+    times = {name: value * factor for name, value in usual.items() if isinstance(value, float)}
+    # the settings accept less than a day
+    times["join_timeout"] = max(times["join_timeout"], min(patience, 86_000.0))
+    return rapid.Settings.lan(**times)
+
+
+def main() -> None:
+    """Run the members until the process is killed, or its standard input ends."""
+    parser = create_parser("Several members of a Rapid cluster in a plain program.")
+    parser.add_argument("--join-timeout", type=float, default=0.0, metavar="SECONDS")
+    parser.add_argument("--no-vote", action="store_true", help="take no part in the agreement on views")
+    level = os.environ.get("RAPID_LOG_LEVEL", "warning").upper()
+    logging.basicConfig(level=level, format="%(created).3f %(levelname)s %(message)s")
+    asyncio.run(_run(parser.parse_args()))
+
+
+async def _run(options: argparse.Namespace) -> None:
+    # the library imports these lazily
+    for module in ("rapid.cluster", "rapid.discovery", "rapid.runtime.member_run"):
+        import_module(module)
+    caches, printer = SeparateCaches("rapid"), ViewPrinter(len(options.listen))
+    settings = slow_settings(options.slow, options.join_timeout)
+    bound, released = asyncio.Semaphore(0), asyncio.Event()
+
+    async def run_member(index: int, address: str) -> None:
+        cluster = rapid.Cluster(address, seeds=[options.seed], votes=not options.no_vote, settings=settings)
+        await cluster.bind()
+        bound.release()
+        await released.wait()
+        await cluster.start()
+        async for change in cluster.changes():
+            if isinstance(change, rapid.ViewChange | rapid.ViewGap):
+                printer.add(index, change.view.size)
+
+    async with asyncio.TaskGroup() as tasks:
+        for index, address in enumerate(options.listen):
+            tasks.create_task(run_member(index, address), context=caches.create_context())
+            await bound.acquire()
+        await wait_for_release()
+        released.set()
+
+
+if __name__ == "__main__":
+    main()
