@@ -13,6 +13,10 @@ PARTS ?=
 # seconds for the long checks: first the tests marked so, then random worlds for what is left
 BUDGET ?= 3600
 SEEDS ?= 0-999999
+# for the targets worlds-...: how many random worlds, and the seed of the first
+WORLDS ?= 1000
+FIRST_SEED ?= 0
+WORLD_SEEDS = --seeds $(FIRST_SEED)-$(shell expr $(FIRST_SEED) + $(WORLDS) - 1)
 # seconds for each of the four runs of the fuzzer
 FUZZ ?= 60
 # what to mutate: files or folders of rapid/; all modules of tests/mutation/scopes.toml by default
@@ -79,6 +83,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 .PHONY: help kubernetes-servers prometheus-servers
 .PHONY: quick test lint format types docs reference proto demo install clean
 .PHONY: verify availability coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres linearizability tooz
+.PHONY: worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
 .PHONY: package check-package other-python compat neighbours
 
@@ -226,6 +231,35 @@ linearizability: $(VENV)/.installed-dev
 tooz: $(VENV)/.installed-dev build/tooz/.installed
 	PYTHONPATH=$(abspath build/tooz) unshare --map-root-user --net \
 		sh -c 'ip link set lo up && $(BIN)/python -m tests.locking.tooz_suite $(PYTEST_FLAGS)'
+
+## random worlds of the protocol; WORLDS=1000, FIRST_SEED=0
+worlds-protocol: $(VENV)/.installed-dev
+	$(BIN)/rapid simulate $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
+
+## the same for real members with shards, calls and schedules
+worlds-members: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.worlds $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
+
+## the same for all features at once
+worlds-crossed: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.worlds --crossed $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
+
+## the same for locks
+worlds-locks: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.locking.worlds $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
+
+## the same for the leases of healthy owners
+worlds-leases: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.protocol.lease.worlds $(FIRST_SEED) $(WORLDS)
+
+## the same for a service on a container platform
+worlds-containers: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.lifecycles $(WORLD_SEEDS) $(OPTIONS)
+
+## the same for the diagnoses of rapid status
+worlds-status: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.diagnosis planned $(WORLD_SEEDS) $(OPTIONS)
+	$(BIN)/python -m tests.diagnosis faulty $(WORLD_SEEDS) $(OPTIONS)
 
 ##@ Benchmarks
 
