@@ -21,6 +21,8 @@ theme:
       scheme: slate
       primary: indigo
 
+extra_css: [site.css]
+
 validation:
   omitted_files: warn
   absolute_links: warn
@@ -63,12 +65,13 @@ nav:
       - upgrading.md
   - Reference:
       - glossary.md
-      - reference/api.md
-      - reference/cli.md
-      - reference/telemetry.md
+      - Python API: reference/api.md
+      - Command line: reference/cli.md
+      - Metrics and log events: reference/telemetry.md
   - How it works:
       - design.md
       - ownership.md
+      - lock-proof.md
       - verification.md
       - performance.md
       - benchmarking.md

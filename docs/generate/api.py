@@ -13,6 +13,8 @@ from docs.generate.source import Definition, is_internal, members, public, resol
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 WIDTH = 100
 """Signatures that are longer get one line for each parameter."""
+ATTRIBUTES_IN_CONTENTS = ("Cluster", "View", "Member", "Lease", "shards", "singleton", "messages")
+"""The classes whose attributes readers look up by name. Each attribute gets a heading, as a method does."""
 _PRIVATE = re.compile(r"(self|cls)$|_")
 """Matches the parameters that a caller does not pass."""
 
@@ -101,7 +103,12 @@ def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
     yield _code("\n".join(lines))
     yield markdown.docstring(found.doc or "")
     fields = [one for one in parts.values() if _is_field(one)]
-    if fields:
+    if found.name in ATTRIBUTES_IN_CONTENTS:
+        for one in fields:
+            yield f"#### `{found.name}.{one.name}`"
+            yield _code(_field(one))
+            yield _field_text(one)
+    elif fields:
         yield "**Attributes**"
         yield "\n".join(markdown.item(f"`{_field(one)}`", _field_text(one)) for one in fields)
     for method in parts.values():
