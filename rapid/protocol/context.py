@@ -63,6 +63,8 @@ class Context:
         """The update that its cluster has not agreed on yet."""
         self.configuration: Configuration | None = None
         """The newest known configuration. This process may not be in it."""
+        self.former_cluster: ClusterId | None = None
+        """The cluster that this process was in before its present one."""
         self.gossip: Gossip | None = None
         """The gossip of the present epoch; None while this process is not a member."""
         self.detector: CutDetector | None = None
@@ -150,6 +152,8 @@ class Context:
     def install(self, configuration: Configuration) -> Configuration | None:
         """Make this the newest known configuration, and return the previous one."""
         before, self.configuration = self.configuration, configuration
+        if before is not None and before.cluster_id != configuration.cluster_id:
+            self.former_cluster = before.cluster_id
         self._known_peers.on_installed(before, configuration)
         return before
 

@@ -96,6 +96,23 @@ async def test_a_first_address_where_nobody_listens_prevents_no_start_and_no_rec
 
 
 @virtual
+async def test_a_survivor_with_two_listed_addresses_does_not_find_its_own_former_cluster(network):
+    service = Deployment(network)
+    service.scale(2)
+    second = {pod.address: network.address() for pod in service.pods}
+    for address, alias in second.items():
+        network.balance(alias, [address])
+    service.distort = lambda pod, addresses: [*addresses, *map(second.get, addresses)]
+    await service.settle(40)
+    lost, survivor = service.pods
+    await service.lose([lost])
+    service.delete(lost)
+    await service.settle(30)
+    assert survivor.cluster.stats["witnessed_recoveries"] == 1
+    assert [one.merging for one in survivor.changes if isinstance(one, rapid.OtherClusterFound)] == [True]
+
+
+@virtual
 async def test_replicas_start_and_scale_behind_a_cache_without_a_restart(network):
     service = SharedCache(network)
     for replicas in (1, 2):

@@ -128,6 +128,8 @@ def on_other_cluster(
 ) -> None:
     """Rank the cluster of a peer, and begin to move there if it is a rival that outranks this one."""
     context = parts.context
+    if peer == context.me and theirs.cluster_id == context.former_cluster:
+        return  # this process probed another of its own addresses just before it changed clusters
     succeeds = context.lineage.succeeds(theirs.cluster_id)
     if succeeds is None or not parts.rivals.ranks_higher(theirs):
         parts.succession.announce(peer, theirs.cluster_id, now, token)

@@ -27,7 +27,7 @@ from rapid.protocol.recovery.ranking import ClusterSummary
 from rapid.protocol.recovery.rivals import MAX_BACKOFF, REMEMBERED
 from tests.protocol.harness import at, view
 from tests.protocol.process import LAN, founder
-from tests.protocol.situations import ELSEWHERE, FORMER, HERE, OTHER, answers, member, merging, run
+from tests.protocol.situations import ELSEWHERE, FORMER, HERE, OTHER, answers, member, merging, move, run
 
 H = embargo_time(LAN)
 SETTLED = 20.0
@@ -279,3 +279,17 @@ def test_a_new_lower_rival_begins_an_embargo_until_the_witness_has_cleared_this_
     process.hears(ProbeAck(PEER, OTHER, question.sequence, HERE, 7, 0, 3, cleared=is_cleared), 0.5)
     process.hears(ack(2), 1.0)
     assert (embargo_of(process).until > 1.0) is not is_cleared
+
+
+@pytest.mark.parametrize("kind", [Probe, ProbeAck])
+@pytest.mark.parametrize(
+    ("sender", "cluster_id", "is_rival"),
+    [(at(0), HERE, False), (STRANGER, HERE, True), (at(0), FORMER, True)],
+    ids=["itself", "a member that stayed", "a process that advertises the same address"],
+)
+def test_its_own_message_from_before_a_move_shows_no_rival(kind, sender, cluster_id, is_rival):
+    process = member(merge=True)
+    move(process, merging(process))
+    assert view(process.node).cluster_id == ELSEWHERE
+    process.hears(kind(sender, OTHER, 0, cluster_id, 7, 0, 9))
+    assert embargo_of(process).is_outranked == is_rival
