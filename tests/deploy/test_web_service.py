@@ -154,19 +154,18 @@ def test_a_restart_of_the_api_server_pauses_only_exclusive_work(shop):
     shop.report_work(returned_at, "the API server's return")
 
 
-def test_the_printed_role_replaces_a_missing_one(shop, tmp_path):
+def test_the_printed_role_replaces_a_missing_one(shop):
     before = shop.scale(2)
     log = next(iter(shop.pods().values())).log
     earlier = len(log.read_text())
 
-    def find_role():
-        text = log.read_text()[earlier:].replace("\\n", "\n").replace('\\"', '"')
-        return re.search(r"apiVersion: rbac.*?subjects: .*?\]", text, re.DOTALL)
+    def find_commands():
+        return re.search(r"`kubectl (.*?); kubectl (.*?)`", log.read_text()[earlier:])
 
     shop.kubectl("delete", "role/shop", "rolebinding/shop")
-    shop.wait(lambda: find_role() and shop.count_shards() == 0)
-    (role := tmp_path / "role.yaml").write_text(find_role()[0])
-    shop.kubectl("apply", "-f", str(role))
+    shop.wait(lambda: find_commands() and shop.count_shards() == 0)
+    for command in find_commands().groups():
+        shop.kubectl(*command.split())
     assert shop.scale(2) == before
 
 

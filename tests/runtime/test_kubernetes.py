@@ -210,6 +210,15 @@ async def test_a_refusal_prints_the_role(server):
     assert binding["subjects"] == [{"kind": "ServiceAccount", "name": "web", "namespace": "shop"}]
 
 
+async def test_a_refusal_gives_commands_that_survive_the_escaping_of_a_log(server):
+    server.errors = [(403, {"message": 'User "system:serviceaccount:shop:web" cannot list resource'})]
+    with pytest.raises(PermissionError) as refusal:
+        await server.provider(namespace="123")()
+    role, binding = map(str.split, json.dumps(str(refusal.value)).split("`")[1].split(";"))
+    assert {"role", "--namespace=123", "--verb=list", "--resource=pods"} < set(role)
+    assert {"rolebinding", "--namespace=123", f"--role={role[3]}", "--serviceaccount=shop:web"} < set(binding)
+
+
 async def test_a_missing_account_and_a_wrong_port_are_named(server):
     with pytest.raises(OSError, match="'gossip'"):
         await server.provider(port="gossip")()

@@ -44,6 +44,12 @@ metadata: {{name: "rapid-list-pods-{account}", namespace: "{namespace}"}}
 roleRef: {{apiGroup: rbac.authorization.k8s.io, kind: Role, name: rapid-list-pods}}
 subjects: [{{kind: ServiceAccount, name: "{account}", namespace: "{home}"}}]
 """
+COMMANDS = (
+    "kubectl create role rapid-list-pods --namespace={namespace} --verb=list --resource=pods; "
+    "kubectl create rolebinding rapid-list-pods-{account} --namespace={namespace} --role=rapid-list-pods "
+    "--serviceaccount={home}:{account}"
+)
+"""Creates the same objects as ``ROLE``. It has no line breaks or quotation marks, which a log escapes."""
 
 # httpx logs each request at INFO, which would add a line to the application's log every second
 _is_looking_up = ContextVar("is_looking_up", default=False)
@@ -146,5 +152,5 @@ def _explain(error: ApiError, namespace: str) -> OSError:
         return OSError(f"the API server of Kubernetes answers {status}: {message}")
     user = re.search(r"system:serviceaccount:([\w.-]+):([\w.-]+)", message)
     home, account = user.groups() if user else (namespace, "default")
-    role = ROLE.format(namespace=namespace, home=home, account=account)
-    return PermissionError(f"{message}; give this to `kubectl apply -f -`:\n{role}")
+    commands, role = (one.format(namespace=namespace, home=home, account=account) for one in (COMMANDS, ROLE))
+    return PermissionError(f"{message}; run `{commands}`, or apply this manifest:\n{role}")
