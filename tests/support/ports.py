@@ -1,20 +1,36 @@
-"""Loopback ports on which nothing listens now. Another process may still take one first."""
+"""Loopback ports on which nothing listens, and which no other test takes first.
 
+They lie below the range from which the system chooses for port 0 and for outgoing connections. A UDP socket
+with the same number marks each one as taken for all other test processes.
+"""
+
+import os
 import socket
-from contextlib import ExitStack
+from collections import deque
+from random import SystemRandom
 
-
-def free_ports(count):
-    # all stay bound until the last is, so that they differ
-    with ExitStack() as stack:
-        trials = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for trial in trials:
-            trial.bind(("127.0.0.1", 0))
-        return [trial.getsockname()[1] for trial in trials]
+PORTS = range(20_000, 30_000)
+_MOST_MARKS = 100
+_marks = deque()
 
 
 def free_port():
-    return free_ports(1)[0]
+    for port in SystemRandom().choices(PORTS, k=100):
+        with socket.socket(type=socket.SOCK_DGRAM) as mark, socket.socket() as trial:
+            try:
+                mark.bind(("127.0.0.1", port))
+                trial.bind(("127.0.0.1", port))
+            except OSError:
+                continue
+            _marks.append(mark.detach())
+        if len(_marks) > _MOST_MARKS:
+            os.close(_marks.popleft())
+        return port
+    raise AssertionError(f"found no free port in {PORTS}")
+
+
+def free_ports(count):
+    return [free_port() for _ in range(count)]
 
 
 def free_endpoints(count):
