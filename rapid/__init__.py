@@ -37,6 +37,7 @@ from rapid.errors import (
 )
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.preloading import preload
 from rapid.settings import Settings
 from rapid.views.hashing import HashRing, moved_keys
 from rapid.views.ring_changes import RingChange
@@ -174,6 +175,7 @@ __all__ = [
     "locks",
     "messages",
     "moved_keys",
+    "preload",
     "schedule",
     "shards",
     "singleton",

@@ -10,10 +10,11 @@ import subprocess
 import sys
 from asyncio.subprocess import PIPE, Process
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Self
 
+from rapid.agent.forking import ForkedProcess, ForkServer
 from rapid.agent.reports import Report
 from rapid.agent.sources import configures
 from rapid.errors import RapidError
@@ -36,7 +37,7 @@ class AgentProcess:
     It leads its own process group. ``str`` returns its name for messages.
     """
 
-    def __init__(self, process: Process, name: str | None = None) -> None:
+    def __init__(self, process: Process | ForkedProcess, name: str | None = None) -> None:
         self.process = process
         self.name = name
         self.endpoint: str | None = None
@@ -142,19 +143,25 @@ class Fleet:
 
     Args:
         on_report: Called after each line that any process prints, and after the end of each process.
+        fork_server: Forks the agents of :meth:`start`. Without one, each agent is a new interpreter.
     """
 
-    def __init__(self, on_report: Callable[[], None] = _ignore_report) -> None:
+    def __init__(
+        self, on_report: Callable[[], None] = _ignore_report, fork_server: ForkServer | None = None
+    ) -> None:
         self.agents: list[AgentProcess] = []
+        self._fork_server = fork_server
         self._on_report = on_report
         self._news = asyncio.Event()
         self._readers: list[asyncio.Task[None]] = []
 
     async def start(self, *options: str) -> AgentProcess:
         """Start ``rapid agent --json`` with further options. ``RAPID_*`` variables do not affect it."""
-        command = (sys.executable, "-m", "rapid", "agent", "--json", "--exit-with-stdin", *options)
+        arguments = ("agent", "--json", "--exit-with-stdin", *options)
         environment = {name: value for name, value in os.environ.items() if not configures(name)}
-        return await self.launch(command, environment=environment)
+        if self._fork_server is not None:
+            return await self._add(self._fork_server.fork(arguments, environment, _LINE_LIMIT))
+        return await self.launch((sys.executable, "-m", "rapid", *arguments), environment=environment)
 
     async def launch(
         self, command: Sequence[str], name: str | None = None, environment: Mapping[str, str] | None = None
@@ -166,17 +173,23 @@ class Fleet:
 
         Raises Overdue when the system has no room for another process.
         """
+        starting = asyncio.create_subprocess_exec(
+            *command,
+            stdin=PIPE,
+            stdout=PIPE,
+            stderr=PIPE,
+            limit=_LINE_LIMIT,
+            start_new_session=True,
+            creationflags=getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0),
+            env=environment,
+        )
+        return await self._add(starting, name)
+
+    async def _add(
+        self, starting: Awaitable[Process | ForkedProcess], name: str | None = None
+    ) -> AgentProcess:
         try:
-            process = await asyncio.create_subprocess_exec(
-                *command,
-                stdin=PIPE,
-                stdout=PIPE,
-                stderr=PIPE,
-                limit=_LINE_LIMIT,
-                start_new_session=True,
-                creationflags=getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0),
-                env=environment,
-            )
+            process = await starting
         except OSError as problem:
             count = len(self.agents)
             raise Overdue(f"cannot start another process beside {count}: {problem.strerror}") from problem
@@ -226,7 +239,12 @@ class Fleet:
             agent._signal(KILL)
         # a reader may have ended before its process
         await asyncio.gather(*(agent.process.wait() for agent in self.agents))
-        await asyncio.gather(*self._readers, return_exceptions=error is not None)
+        try:
+            await asyncio.gather(*self._readers, return_exceptions=error is not None)
+        finally:
+            for agent in self.agents:
+                if isinstance(agent.process, ForkedProcess):
+                    agent.process.close()
 
     def _raise_failures(self) -> None:
         for reader in self._readers:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from rapid.agent.fleet import AgentProcess, Fleet, Overdue, named
+from rapid.agent.forking import fork_server
 from rapid.agent.printable import printable
 from rapid.agent.signals import call_at, ending_signals
 from rapid.cli.agreement import summary
@@ -19,7 +20,7 @@ from rapid.cli.display import Display, display_for
 from rapid.parsing import duration
 
 AT_ONCE = 8
-"""The number of interpreters that start at the same time. More would only wait for the processors."""
+"""The number of processes that start at the same time. More would only wait for the processors."""
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
@@ -110,8 +111,8 @@ async def _until_signal(args: argparse.Namespace) -> dict[str, Any] | int:
 
 
 async def _run_demo(args: argparse.Namespace) -> dict[str, Any] | int:
-    with display_for(args) as display:
-        async with Fleet(on_report=lambda: display.show(fleet.agents)) as fleet:
+    with display_for(args) as display, fork_server() as server:
+        async with Fleet(on_report=lambda: display.show(fleet.agents), fork_server=server) as fleet:
             demo = Demo(fleet, display, args)
             try:
                 return await demo.play()

@@ -7,10 +7,17 @@ from collections.abc import AsyncIterator
 import pytest
 
 from rapid.agent.fleet import Fleet
+from rapid.agent.forking import fork_server
+
+
+@pytest.fixture(scope="session")
+def forks():
+    with fork_server() as server:
+        yield server
 
 
 @pytest.fixture
-async def fleet() -> AsyncIterator[Fleet]:
+async def fleet(forks) -> AsyncIterator[Fleet]:
     """Starts processes; none outlives the test."""
-    async with Fleet() as fleet:
+    async with Fleet(fork_server=forks) as fleet:
         yield fleet

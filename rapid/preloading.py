@@ -1,0 +1,32 @@
+"""Imports the runtime in a parent process, so that its forked children start sooner."""
+
+from importlib import import_module
+
+_MODULES = (
+    "rapid.runtime.member_run",
+    "rapid.runtime.loop_thread",
+    "rapid.runtime.directory",
+    "rapid.runtime.directory_proofs",
+    "rapid.transport.credentials",
+    "rapid.work.loop_block",
+    "rapid.discovery",
+    "rapid.blocking",
+    "rapid.locking.block",
+    "rapid.messaging.block",
+    "rapid.scheduling.block",
+    "rapid.work.shards",
+    "rapid.work.singleton",
+)
+
+
+def preload() -> None:
+    """Import the modules that a member would otherwise import when it starts.
+
+    Call this in a process that forks workers, such as gunicorn's master or a fork server. The workers then
+    start their members sooner, and share the memory of these modules.
+
+    It starts no thread and opens no connection, so it is safe to fork afterwards. Start each member after
+    the fork. gRPC is imported too, so set its environment variables first. Further calls have no effect.
+    """
+    for module in _MODULES:
+        import_module(module)
