@@ -38,6 +38,10 @@ WITNESS_REMEDY = (
 )
 SECOND_CLUSTER = "two clusters were founded apart: with different seeds, or while the seeds were cut off"
 CLUSTERS_REMEDY = "give all members the same seeds and cluster_name, and restart those of the wrong cluster"
+WITNESSED_CLUSTER = "a second cluster was founded, which is normal while members recover with a witness"
+WITNESSED_CLUSTER_REMEDY = (
+    f"the two should merge by themselves; if 'rapid status' keeps showing both, {CLUSTERS_REMEDY}"
+)
 
 
 class Lifecycle:
@@ -45,6 +49,8 @@ class Lifecycle:
 
     def __init__(self, witness_wait: float | None = None) -> None:
         self._remedy = QUORUM_REMEDY if witness_wait is None else WITNESS_REMEDY.format(wait=witness_wait)
+        self._rival_reason = SECOND_CLUSTER if witness_wait is None else WITNESSED_CLUSTER
+        self._rival_remedy = CLUSTERS_REMEDY if witness_wait is None else WITNESSED_CLUSTER_REMEDY
         self._local = ""
         """This member's endpoint, which tells the members of one process apart."""
         self._view: View | None = None
@@ -304,8 +310,8 @@ class Lifecycle:
                     local=self._local,
                     endpoint=str(contact),
                     cluster_id=str(rival),
-                    reason=SECOND_CLUSTER,
-                    remedy=CLUSTERS_REMEDY,
+                    reason=self._rival_reason,
+                    remedy=self._rival_remedy,
                 )
             case Outranked(rival, contact):
                 log.warning(
@@ -330,8 +336,8 @@ class Lifecycle:
                     endpoint=str(endpoint),
                     cluster_id=str(cluster_id),
                     size=size,
-                    reason=SECOND_CLUSTER,
-                    remedy=CLUSTERS_REMEDY,
+                    reason=self._rival_reason,
+                    remedy=self._rival_remedy,
                 )
             case OtherClusterFound(endpoint, cluster_id, size):
                 log.warning(

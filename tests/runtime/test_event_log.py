@@ -16,8 +16,15 @@ from rapid import Cluster, Endpoint, Settings
 from rapid.log import LOGGER
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import ClusterId, Member, NodeId
-from rapid.protocol.outputs import Left, NetworkQuality, OtherClusterFound, QuorumLost, QuorumRestored
-from rapid.runtime.event_log import NAMES_LIMIT, Lifecycle
+from rapid.protocol.outputs import (
+    Left,
+    NetworkQuality,
+    OtherClusterFound,
+    Outranked,
+    QuorumLost,
+    QuorumRestored,
+)
+from rapid.runtime.event_log import CLUSTERS_REMEDY, NAMES_LIMIT, Lifecycle
 from rapid.testing import VirtualNetwork, virtual
 from rapid.views.view import View, ViewChange, ViewGap
 from tests.support.waiting import until
@@ -178,6 +185,17 @@ def test_views_that_were_skipped_say_who_came_and_went(logged: Records) -> None:
     level, event, fields = logged.events()[-1]
     assert (level, event) == ("INFO", "views skipped")
     assert (fields["skipped"], fields["joined"], fields["removed"]) == (3, ["127.0.0.1:3"], ["127.0.0.1:2"])
+
+
+@pytest.mark.parametrize("witness_wait", [None, 14])
+@pytest.mark.parametrize(
+    "event", [OtherClusterFound(ME, "b" * 32, 7, False), Outranked(ClusterId(5), ME, False)]
+)
+def test_another_cluster_needs_an_operator_only_without_a_witness(logged, event, witness_wait):
+    lifecycle = Lifecycle(witness_wait)
+    first(lifecycle, view(1, 1))
+    lifecycle.happened(event, [])
+    assert (logged.events()[-1][2]["remedy"] == CLUSTERS_REMEDY) == (witness_wait is None)
 
 
 def test_another_cluster_is_trouble_and_going_there_is_life(logged: Records) -> None:
