@@ -62,9 +62,9 @@ spec:
             # the final dot spares each look-up the search domains
             - name: REPLICAS
               value: shop-members.$(POD_NAMESPACE).svc.cluster.local.
-            # for name servers that cache for 30 s; docs/containers.md says when less will do
+            # for a name cache of 30 s behind NodeLocal DNSCache; docs/containers.md says when less will do
             - name: WITNESS_WAIT
-              value: "160"
+              value: "185"
             - name: RAPID_SECRET
               valueFrom: {secretKeyRef: {name: rapid-secret, key: secret}}
           ports:

@@ -27,7 +27,7 @@ class Deployment(Installation):
 
     def read_manifest(self):
         # all pods share one cache here, so the default wait is enough
-        return super().read_manifest().replace('value: "160"', 'value: "14"')
+        return super().read_manifest().replace('value: "185"', 'value: "14"')
 
     def scale(self, replicas):
         """Scale, wait until the replicas share the shards, and return their cluster id."""
