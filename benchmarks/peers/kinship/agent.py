@@ -38,24 +38,30 @@ def join(cluster: Cluster, seeds: list[str]) -> None:
             time.sleep(JOIN_RETRY)
 
 
-def follow(cluster: Cluster, events: EventStream, printer: Printer) -> None:
-    """Print the view at the start and at each change, until the cluster closes.
+def apply_event(members: set[str], event: object, cluster: Cluster | kinship.Cluster) -> bool:
+    """Update the names of the members, and return whether they changed.
 
-    A suspect counts as a member until it is declared dead. Events never mention the local process.
+    A suspect counts as a member until it is declared dead. Events never mention the local member.
     """
-    me = cluster.local.name
-    members = {me}
+    size = len(members)
+    match event:
+        case kinship.MemberJoined(member=member):
+            members.add(member.name)
+        case kinship.MemberDead(member=member) | kinship.MemberLeft(member=member):
+            members.discard(member.name)
+        case kinship.EventsLost():
+            changed = members ^ {cluster.local.name, *(member.name for member in cluster.members())}
+            members ^= changed
+            return bool(changed)
+    return len(members) != size
+
+
+def follow(cluster: Cluster, events: EventStream, printer: Printer) -> None:
+    """Print the view at the start and at each change, until the cluster closes."""
+    members = {cluster.local.name}
     printer.view(members)
     for event in events:
-        before = frozenset(members)
-        match event:
-            case kinship.MemberJoined(member=member):
-                members.add(member.name)
-            case kinship.MemberDead(member=member) | kinship.MemberLeft(member=member):
-                members.discard(member.name)
-            case kinship.EventsLost():
-                members = {me} | {member.name for member in cluster.members()}
-        if members != before:
+        if apply_event(members, event, cluster):
             printer.view(members)
 
 

@@ -97,8 +97,10 @@ func (v *view) print() {
 	write(line)
 }
 
+func now() float64 { return float64(time.Now().UnixMicro()) / 1e6 }
+
 func write(line report) {
-	line.Time = float64(time.Now().UnixMicro()) / 1e6
+	line.Time = now()
 	encoded, err := json.Marshal(line)
 	if err == nil {
 		_, err = os.Stdout.Write(append(encoded, '\n'))
@@ -128,7 +130,7 @@ func release(input *bufio.Reader, stop <-chan os.Signal) bool {
 
 // join tries the seeds until one answers. A process whose only seed is itself founds the
 // cluster. False when the process is to end instead.
-func join(list *memberlist.Memberlist, listen string, through seeds, stop <-chan os.Signal) bool {
+func join(list *memberlist.Memberlist, listen string, through seeds, pause time.Duration, stop <-chan os.Signal) bool {
 	others := slices.DeleteFunc(through, func(seed string) bool { return seed == listen })
 	for len(others) > 0 {
 		answered, err := list.Join(others)
@@ -137,7 +139,7 @@ func join(list *memberlist.Memberlist, listen string, through seeds, stop <-chan
 		}
 		log.Printf("no seed has answered, trying again: %v", err)
 		select {
-		case <-time.After(joinRetry):
+		case <-time.After(pause):
 		case <-stop:
 			return false
 		}
@@ -145,15 +147,9 @@ func join(list *memberlist.Memberlist, listen string, through seeds, stop <-chan
 	return true
 }
 
-func main() {
-	var through seeds
-	listen := flag.String("listen", "", "HOST:PORT")
-	flag.Var(&through, "seed", "HOST:PORT; any number")
-	noMembers := flag.Bool("no-members", false, "print only the sizes of the views")
-	wait := flag.Bool("wait", false, "join at a line on standard input")
-	exitWithStdin := flag.Bool("exit-with-stdin", false, "end at once when standard input ends")
-	flag.Parse()
-	host, service, err := net.SplitHostPort(*listen)
+// configure returns the default configuration of a member at this address.
+func configure(listen string, events memberlist.EventDelegate) *memberlist.Config {
+	host, service, err := net.SplitHostPort(listen)
 	if err != nil {
 		log.Fatalf("--listen: %v", err)
 	}
@@ -161,16 +157,30 @@ func main() {
 	if err != nil {
 		log.Fatalf("--listen: %v", err)
 	}
+	config := memberlist.DefaultLANConfig()
+	config.Name = listen
+	config.BindAddr, config.AdvertiseAddr = host, host
+	config.BindPort, config.AdvertisePort = port, port
+	config.Events = events
+	return config
+}
+
+func main() {
+	if len(os.Args) > 1 && os.Args[1] == "group" {
+		runGroup(os.Args[2:])
+	}
+	var through seeds
+	listen := flag.String("listen", "", "HOST:PORT")
+	flag.Var(&through, "seed", "HOST:PORT; any number")
+	noMembers := flag.Bool("no-members", false, "print only the sizes of the views")
+	wait := flag.Bool("wait", false, "join at a line on standard input")
+	exitWithStdin := flag.Bool("exit-with-stdin", false, "end at once when standard input ends")
+	flag.Parse()
 	stop := make(chan os.Signal, 2)
 	signal.Notify(stop, syscall.SIGTERM, syscall.SIGINT)
 
 	view := &view{members: map[string]bool{}, withMembers: !*noMembers}
-	config := memberlist.DefaultLANConfig()
-	config.Name = *listen
-	config.BindAddr, config.AdvertiseAddr = host, host
-	config.BindPort, config.AdvertisePort = port, port
-	config.Events = view
-	list, err := memberlist.Create(config)
+	list, err := memberlist.Create(configure(*listen, view))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -183,7 +193,7 @@ func main() {
 			os.Exit(1)
 		}()
 	}
-	if released && join(list, *listen, through, stop) {
+	if released && join(list, *listen, through, joinRetry, stop) {
 		<-stop
 	}
 	view.leaving()
