@@ -6,27 +6,19 @@ that begin with a tilde are read off its charts.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from benchmarks.paper.page import datastore, discovery
 from benchmarks.paper.plan import OURS
 from benchmarks.paper.results import Results, label
 from benchmarks.paper.tables import Figure, Table
+from rapid.bench.prediction import MODELS
+from rapid.bench.published import BOOTSTRAP, CRASH, SIZES, VIEWS, Published
 from rapid.bench.tables import NOTHING
 from rapid.simulation.studies.spectrum import PAPER_BOUND
 
-Published = Mapping[int, Sequence[str]]
-"""By size, the values of Rapid, Rapid-C, Memberlist and ZooKeeper."""
 _SYSTEMS = (*OURS, "memberlist", "zookeeper")
 
-_BOOTSTRAP = {1000: ("~30", "~38", "~43", "~33"), 2000: ("~50", "~80", "~100", "~160")}
-_SIZES = {
-    1000: ("4", "9", "901", "1,000"),
-    1500: ("8", "10", "1,383", "1,500"),
-    2000: ("4", "7", "1,858", "2,000"),
-}
-_VIEWS = {1000: ("1", NOTHING, NOTHING, NOTHING)}
-_CRASH = {1000: ("~10 later than Memberlist", NOTHING, NOTHING, NOTHING)}
 _FLIPFLOP = {1000: ("exactly the faulty", NOTHING, "oscillates", "no reaction")}
 _LOSS = {1000: ("exactly the faulty", NOTHING, "inconclusive", "after 110 s, and not all")}
 _TRAFFIC = {1000: ("0.71", NOTHING, "0.64", "0.01")}
@@ -49,11 +41,11 @@ def compare(results: Results) -> Iterator[Table]:
             results, title, published, experiment, lambda runs: runs.figure(quantity, factor)
         )
 
-    yield table("Bootstrap, s (figure 5)", _BOOTSTRAP, "bootstrap", "bootstrap_seconds")
-    yield table("Distinct cluster sizes seen (table 1)", _SIZES, "bootstrap", "bootstrap_sizes")
+    yield table("Bootstrap, s (figure 5)", BOOTSTRAP, "bootstrap", "bootstrap_seconds")
+    yield table("Distinct cluster sizes seen (table 1)", SIZES, "bootstrap", "bootstrap_sizes")
     for title, published, quantity in (
-        ("View changes after a crash (figure 8)", _VIEWS, "crash_views"),
-        ("Time until a crash is agreed, s (figure 8)", _CRASH, "crash_seconds"),
+        ("View changes after a crash (figure 8)", VIEWS, "crash_views"),
+        ("Time until a crash is agreed, s (figure 8)", CRASH, "crash_seconds"),
     ):
         crash = table(title, published, "crash", quantity)
         crash.method = "Ten members are killed; below 1,000 members, a tenth."
@@ -90,12 +82,18 @@ def _side_by_side(
         "measured": results.of("plain", "peers", "larger", "faults"),
         "simulated": results.of("simulated"),
     }
-    systems = list(dict.fromkeys([*_SYSTEMS, *sources["measured"].list_systems()]))
+    slowed = results.of("slowed").where(experiment=experiment)
+    names = dict.fromkeys([*_SYSTEMS, *sources["measured"].list_systems(), *slowed.list_systems()])
+    systems = [name for name in names if name not in MODELS.values()]
     rows: dict[tuple[int, str], Sequence[str | Figure]] = {(n, "paper"): row for n, row in published.items()}
     for source, runs in sources.items():
         for nodes in runs.where(experiment=experiment).distinct("nodes"):
             alike = runs.where(experiment=experiment, nodes=nodes)
             rows[nodes, source] = [measure(alike.where(system=system)) for system in systems]
+    for layout, nodes in dict.fromkeys((run.layout, run.nodes) for run in slowed if run.counts):
+        alike = slowed.where(layout=layout, nodes=nodes)
+        rows[nodes, layout.annotate("measured")] = [measure(alike.where(system=name)) for name in systems]
+        rows[nodes, layout.annotate("model")] = [measure(alike.where(system=MODELS[name])) for name in OURS]
     table = Table(title, ["members", "source", *map(label, systems)])
     for (nodes, kind), cells in sorted(rows.items(), key=lambda row: (row[0][0], row[0][1] != "paper")):
         table.rows.append([f"{nodes:,}", kind, *cells, *[NOTHING] * (len(systems) - len(cells))])

@@ -27,7 +27,18 @@ _PROGRAMS = {
 }
 """The Debian package of each program, by part."""
 _MODULES = {"publish": "redis", "locks": "kazoo"}
-_WITH_PEERS = {"peers", "larger", "faults", "noise", "cold", "calls", "locks", "discovery", "exclusive"}
+_WITH_PEERS = {
+    "peers",
+    "larger",
+    "slowed",
+    "faults",
+    "noise",
+    "cold",
+    "calls",
+    "locks",
+    "discovery",
+    "exclusive",
+}
 
 
 def install(parts: Sequence[str], peers: Sequence[str], pytorch: Path | None = None) -> list[str]:

@@ -86,6 +86,24 @@ def larger(results: Results) -> Table:
     return table
 
 
+def slowed(results: Results) -> Table:
+    """Return the paper's size on one machine, beside the model's prediction."""
+    runs = results.of("slowed")
+    columns = {
+        "bootstrap, s": ("bootstrap", "bootstrap_seconds"),
+        "distinct sizes": ("bootstrap", "bootstrap_sizes"),
+        "crash, s": ("crash", "crash_seconds"),
+        "its view changes": ("crash", "crash_views"),
+    }
+    table = Table("The paper's size on one machine", ["members", "system", *columns])
+    formed = runs.where(experiment="bootstrap")
+    for nodes, layout, system in dict.fromkeys((run.nodes, run.layout, run.system) for run in formed):
+        alike = runs.where(nodes=nodes, layout=layout, system=system)
+        cells = (alike.where(experiment=name).figure(what) for name, what in columns.values())
+        table.rows.append([layout.annotate(f"{nodes:,}"), label(system), *cells])
+    return table
+
+
 def _compare(title: str, results: Results, systems: list[str]) -> Table:
     table = Table(title, ["experiment", *map(label, systems)])
     for name, experiment, quantity, factor in _COMPARED:
@@ -264,6 +282,7 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "releases": releases,
     "call-ratios": call_ratios,
     "larger": larger,
+    "slowed": slowed,
     "faults": faults,
     "noise": noise,
     "exclusive": exclusive,

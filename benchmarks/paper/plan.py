@@ -13,7 +13,7 @@ from pathlib import Path
 from benchmarks.locks import JAR
 from benchmarks.paper.simulations import FAULTS as SIMULATED_FAULTS
 from rapid.bench.experiments import NOISE
-from rapid.bench.peers import BUILT
+from rapid.bench.peers import BUILT, named
 from rapid.bench.results import FAULTS
 
 OURS = ("rapid-embedded", "rapid-voters")
@@ -41,6 +41,8 @@ class Scale:
     compared_up_to: int = 100
     """The largest size at which the peers run too."""
     bootstraps: tuple[int, ...] = (30, 100, 200)
+    slowed: tuple[int, ...] = PAPER_SIZES[:1]
+    """Sizes that need shared processes and slowed timers."""
     cold: int = 50
     faulty: int = 30
     settle: float = 3
@@ -62,7 +64,8 @@ class Scale:
         reached = [size for size in (50, 100, 200, 500, *PAPER_SIZES) if nodes < size <= room]
         larger = tuple(size for size in reached if size in PAPER_SIZES) or tuple(reached[-1:])
         bootstraps = tuple(size for size in (30, 100, 200) if size <= room)
-        return cls(nodes, larger, compared, bootstraps, cold=min(50, nodes), faulty=min(30, nodes))
+        slowed = () if PAPER_SIZES[0] in larger else PAPER_SIZES[:1]
+        return cls(nodes, larger, compared, bootstraps, slowed, cold=min(50, nodes), faulty=min(30, nodes))
 
 
 SMALL = Scale(
@@ -70,6 +73,7 @@ SMALL = Scale(
     larger=(10,),
     compared_up_to=7,
     bootstraps=(4,),
+    slowed=(10,),
     cold=6,
     faulty=7,
     settle=0.3,
@@ -192,6 +196,18 @@ def _larger(setup: Setup, number: int) -> Batches:
         # the paper kills ten members, and its peers need minutes to bootstrap
         options = {"fraction": 10 / nodes, "limit": 400} if nodes in PAPER_SIZES else {"limit": 120}
         yield [_bench(setup, "larger", ["lifecycle"], peers, nodes, number, 35 + nodes / 3, **options)], 1
+
+
+def _slowed(setup: Setup, number: int) -> Batches:
+    here = replace(setup, inventory=None)  # it needs one machine
+    options = {"members-per-process": 50, "slow": 10, "kill": 10, "settle": 20, "limit": 400}
+    if setup.scale.is_small:
+        options = {"members-per-process": 4, "slow": 2, "kill": 1}
+    # gossip may take the whole limit, so the other libraries run only once
+    others = [peer for peer in setup.peers if number == 1 and named(peer).has_groups]
+    for nodes, (peers, seconds) in product(setup.scale.slowed, ((OURS, 160), (others, 400))):
+        if peers:
+            yield [_bench(here, "slowed", ["bootstrap-crash"], peers, nodes, number, seconds, **options)], 1
 
 
 def _faults(setup: Setup, number: int) -> Batches:
@@ -375,6 +391,7 @@ PARTS = {
     "bootstrap": Part("bootstrap of 30, 100 and 200, beside the releases and kinship", _bootstrap),
     "releases": Part("bootstrap, idle, crash and calls beside the releases", _releases),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
+    "slowed": Part("bootstrap and crash of 1,000 on one machine, with slowed timers", _slowed),
     "faults": Part("packet loss and flip-flop; needs root", _faults),
     "noise": Part("loss on every link; needs root", _noise),
     "cold": Part("bootstrap including the start of the processes", _cold),

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import product
 
-from rapid.bench import simulated
+from rapid.bench import prediction, simulated
 from rapid.bench.experiments import EXPERIMENTS
 from rapid.bench.layout import Layout
 from rapid.bench.peers import Peer, named
@@ -25,6 +26,8 @@ class Matrix:
     limit: float | None
     layouts: Mapping[int, Layout] = field(default_factory=dict)
     """By size. Other sizes have the plain layout."""
+    predicts: bool = False
+    """Whether the model predicts the runs whose layout is not plain."""
 
     def plans(self) -> Iterator[Plan]:
         """Yield the runs in order. The systems alternate, so that load on the machine affects all alike.
@@ -42,6 +45,15 @@ class Matrix:
                 for nodes in self.simulated:
                     for number in range(1, self.runs + 1):
                         yield self._plan(experiment, simulated.SYSTEM, version, nodes, number)
+        if self.predicts:
+            yield from self._predictions(version)
+
+    def _predictions(self, version: str) -> Iterator[Plan]:
+        models = dict.fromkeys(prediction.MODELS[peer.name] for peer in self.peers if peer.module)
+        for experiment, nodes, model in product(self.experiments, self.sizes, models):
+            plan = self._plan(experiment, model, version, nodes, 1)
+            if experiment in prediction.EXPERIMENTS and not plan.layout.is_plain:
+                yield plan
 
     def _plan(self, experiment: str, system: str, version: str, nodes: int, number: int) -> Plan:
         options = {name: self.options[name] for name in EXPERIMENTS[experiment].options}

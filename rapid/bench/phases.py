@@ -58,7 +58,8 @@ def _clip(run: Run, begin: float, end: float, moments: Sequence[Moment]) -> Run:
             views=[view for view in process.views if view[0] <= end],
         )
         for key, process in run.processes.items()
-        if (process.killed is None or process.killed >= begin) and (key in keys or end == inf)
+        if (process.killed is None or process.killed >= begin)
+        and (key in keys or end == inf or not run.is_real)
     }
     # a restarted member is a second process of the same name
     names = {process.name for process in processes.values() if process.role != SERVER}

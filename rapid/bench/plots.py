@@ -74,7 +74,7 @@ def plots(section: Section) -> Iterator[Plot]:
     if any(cell.column(name) for cell in section.cells for name in OVER_SIZES.get(experiment, ())):
         yield _over_sizes(section, OVER_SIZES[experiment])
     if experiment in BEGIN and (shown := list(_first_runs(section))):
-        yield _view_sizes(shown, BEGIN[experiment])
+        yield plot_view_sizes(shown, BEGIN[experiment])
 
 
 def _distributions(section: Section, what: str) -> Plot:
@@ -114,6 +114,8 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
         sizes = set()
         for label in section.labels():
             cells = [cell for cell in section.cells if cell.label == label and cell.column(name)]
+            if not cells:
+                continue
             columns = [cell.column(name) for cell in cells]
             middle = [statistics.median(column) for column in columns]
             below = [median - min(column) for median, column in zip(middle, columns, strict=True)]
@@ -143,7 +145,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
     )
 
 
-def _view_sizes(shown: list[Run], begin: str) -> Plot:
+def plot_view_sizes(shown: list[Run], begin: str) -> Plot:
     """Plot the size of each process's view over time, with one panel per system on the same axes."""
     experiment, columns = shown[0].experiment, min(len(shown), 3)
     rows = -(-len(shown) // columns)
@@ -163,7 +165,7 @@ def _view_sizes(shown: list[Run], begin: str) -> Plot:
         for name in (begin, "healed"):
             for moment in (moment for moment in run.moments if moment.name == name):
                 panel.axvline(moment.at - zero, color="0.4", linestyle=":", linewidth=1)
-        panel.set_title(run.system, fontsize="medium")
+        panel.set_title(run.system + ", failed" * (run.outcome != OK), fontsize="medium")
         panel.tick_params(labelbottom=True)
         panel.grid(axis="y", color="0.92")
     for panel in panels[len(shown) :]:
@@ -171,9 +173,12 @@ def _view_sizes(shown: list[Run], begin: str) -> Plot:
     low, high = panels[0].get_ylim()
     panels[0].set(xlim=(start, end), ylim=(low - 0.5, high + 0.5))
     panels[0].locator_params(axis="y", integer=True, min_n_ticks=1)
+    if not shown[0].layout.is_plain:
+        figure.suptitle(f"N = {shown[0].nodes}, {shown[0].layout}", fontsize="medium")
     figure.supylabel("members in the view", fontsize="medium")
     figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize="medium")
     notes = " A process without a view yet is at 0." * (experiment in ("bootstrap", COLD))
+    notes += " A system with no success shows its first failed run." * any(run.outcome != OK for run in shown)
     notes += " Red: views of the faulty member." * (experiment in FAULTS)
     notes += " The second dotted line marks the repair." * (begin == "struck")
     return Plot(
@@ -199,15 +204,15 @@ def trace_sizes(
 
 
 def _measure_length(run: Run, begin: str) -> float:
-    """Return the seconds from the event to the last new view, or to the repair if that is later."""
+    """Return the seconds from the event to the last new view, or to a later repair or timeout."""
     times = [at for process in run.members() for at, _ in process.views]
-    times += [moment.at for moment in run.moments if moment.name == "healed"]
+    times += [moment.at for moment in run.moments if moment.name in ("healed", "failed")]
     return max(0.01, max(times, default=0.0) - _find_time(run, begin))
 
 
 def _find_time(run: Run, name: str) -> float:
     moment = run.at(name)
-    assert moment is not None, "a successful run has all its moments"
+    assert moment is not None, "only runs that reached this moment are shown"
     return moment.at
 
 

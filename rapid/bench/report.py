@@ -7,10 +7,11 @@ from collections.abc import Iterator, Sequence
 from html import escape
 from pathlib import Path
 
+from rapid.bench.beside_paper import INTRODUCTION, Exhibit, list_exhibits
 from rapid.bench.comparison import summary
 from rapid.bench.experiments import EXPERIMENTS
 from rapid.bench.overview import BUSY
-from rapid.bench.plots import plots
+from rapid.bench.plots import Plot, plots
 from rapid.bench.progress import followed
 from rapid.bench.runs import load
 from rapid.bench.sections import Section, sections
@@ -70,7 +71,12 @@ def problems(section: Section) -> list[str]:
 
 def _title(section: Section) -> str:
     experiment = section.conditions.experiment
-    return f"{experiment}: {EXPERIMENTS[experiment].what}" if experiment in EXPERIMENTS else experiment
+    title = f"{experiment}: {EXPERIMENTS[experiment].what}" if experiment in EXPERIMENTS else experiment
+    return section.cells[0].runs[0].layout.annotate(title)
+
+
+def _exhibits(found: Sequence[Section]) -> list[Exhibit]:
+    return list(list_exhibits(run for section in found for cell in section.cells for run in cell.runs))
 
 
 def _sessions(store: Store) -> tuple[Row, list[Row]]:
@@ -113,6 +119,11 @@ def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
     yield f"# Benchmarks\n\n{_SUMMARY}\n"
     yield format_markdown(*summary(found))
     yield f"\n{_HEAD}"
+    if exhibits := _exhibits(found):
+        yield f"\n## Beside the paper\n\n{INTRODUCTION}"
+    for exhibit in exhibits:
+        yield f"\n### {exhibit.title}\n\n{exhibit.text}\n"
+        yield format_markdown(exhibit.table[0], exhibit.table[1:])
     for section in found:
         yield f"\n## {_title(section)}\n"
         yield format_markdown(*table(section))
@@ -134,6 +145,12 @@ def _html(store: Store, found: list[Section]) -> Iterator[str]:
     yield f"<style>{_STYLE}</style>\n<h1>Benchmarks</h1>\n<p>{escape(_SUMMARY)}</p>"
     yield from _html_table(*summary(found))
     yield f"<p>{escape(_HEAD)}</p>"
+    if exhibits := _exhibits(found):
+        yield f"<h2>Beside the paper</h2>\n<p>{escape(INTRODUCTION)}</p>"
+    for exhibit in followed(exhibits, len(exhibits), "the paper's figures drawn"):
+        yield f"<h3>{escape(exhibit.title)}</h3>\n<p>{escape(exhibit.text)}</p>"
+        yield from _html_table(exhibit.table[0], exhibit.table[1:])
+        yield from (_html_figure(draw()) for draw in exhibit.plots)
     for section in followed(found, len(found), "sections drawn"):
         conditions = escape(str(section.conditions))
         yield f"<h2>{escape(_title(section))}</h2>"
@@ -141,15 +158,17 @@ def _html(store: Store, found: list[Section]) -> Iterator[str]:
         yield f"<details class=conditions><summary>Conditions</summary>{conditions}</details>"
         if failures := problems(section):
             yield f"<ul>{''.join(f'<li>{escape(line)}</li>' for line in failures)}</ul>"
-        for plot in plots(section):
-            caption = escape(plot.caption)
-            yield f"<figure>\n{plot.svg}<figcaption>{caption}</figcaption>\n</figure>"
+        yield from map(_html_figure, plots(section))
     if (hosts := _hosts(store))[1]:
         yield f"<h2>Hosts</h2>\n<p>{escape(_HOSTS)}</p>"
         yield from _html_table(*hosts)
     yield "<details><summary>Sessions</summary>"
     yield from _html_table(*_sessions(store))
     yield "</details>"
+
+
+def _html_figure(plot: Plot) -> str:
+    return f"<figure>\n{plot.svg}<figcaption>{escape(plot.caption)}</figcaption>\n</figure>"
 
 
 def _html_table(header: Row, rows: Sequence[Row]) -> Iterator[str]:

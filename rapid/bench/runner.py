@@ -14,6 +14,7 @@ from rapid.bench.experiments import EXPERIMENTS, NOISE
 from rapid.bench.group_trial import GroupTrial
 from rapid.bench.origin import Origin
 from rapid.bench.peers import named
+from rapid.bench.prediction import MODELS, Prediction
 from rapid.bench.progress import Progress
 from rapid.bench.runs import Run, load
 from rapid.bench.store import FAILED, INTERRUPTED, MISSING, OK, SPOILED, Plan, Store
@@ -23,6 +24,8 @@ from rapid.errors import RapidError
 
 LIMIT = 120.0
 """The default seconds for a step. They are slowed like the timers."""
+MODELLED = "modelled"
+"""Counts the predictions, whatever their outcome: a predicted failure is not a failed run."""
 STORED = "already stored"
 """The outcome of a plan that was skipped on resuming. It is counted, but never written."""
 
@@ -50,7 +53,7 @@ def run_plans(
             progress.begin(str(plan))
             seconds = LIMIT * plan.layout.slow if limit is None else limit
             outcome, problem = _execute(plan, seconds, testbed, store, session, progress)
-            outcomes[outcome] += 1
+            outcomes[MODELLED if plan.system in MODELS.values() else outcome] += 1
             progress.end(f"{plan}: {outcome}{f': {problem}' if problem else ''}")
     return dict(outcomes)
 
@@ -100,6 +103,10 @@ def _execute(
     if plan.system == simulated.SYSTEM:
         progress.step("simulating", 0, 1)
         return _simulate(plan, store, store.begin(session, plan))
+    if plan.system in MODELS.values():
+        return _predict(
+            Prediction(plan, testbed.origin.cores, limit, progress), store, store.begin(session, plan)
+        )
     problem = testbed.missing.get(plan.system)
     if problem is None and EXPERIMENTS[plan.experiment].networks and testbed.fault_obstacle is not None:
         problem = f"no network to break: {testbed.fault_obstacle}"
@@ -151,6 +158,20 @@ def _measure(
         end(INTERRUPTED, repr(error))
         raise
     return end(OK, None)
+
+
+def _predict(model: Prediction, store: Store, run: int) -> tuple[str, str | None]:
+    outcome, problem = INTERRUPTED, None
+    try:
+        model.run()
+        outcome = OK
+    except RapidError as broken:
+        outcome, problem = FAILED, str(broken)
+    except TimeoutError as slow:
+        outcome, problem = MISSING, str(slow)
+    finally:
+        store.end(run, outcome, problem, model.processes(), model.moments)
+    return outcome, problem
 
 
 def _simulate(plan: Plan, store: Store, run: int) -> tuple[str, str | None]:

@@ -214,6 +214,11 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
         help=f"multiply the timers of every system by this factor (1, or {crowded.slow:g} {where})",
     )
     add(
+        "--measure-only",
+        action="store_true",
+        help="skip the simulator's prediction for runs that are slowed or share processes",
+    )
+    add(
         "--keep-logs",
         action="store_true",
         help="write the members' standard error beside the results, to bench-logs for bench.sqlite",
@@ -239,8 +244,9 @@ def _run(args: argparse.Namespace) -> int:
             )
     machine = capacity.read_machine()
     layouts = {nodes: _choose_layout(args, names, nodes, machine) for nodes in args.nodes}
+    predicts = not args.measure_only and args.commit is None  # the simulator runs only this version
     asked = matrix.Matrix(
-        names, args.peers, args.nodes, args.simulated, args.runs, options, args.limit, layouts
+        names, args.peers, args.nodes, args.simulated, args.runs, options, args.limit, layouts, predicts
     )
     if not 0 < args.fraction < 0.5:
         raise RapidError(

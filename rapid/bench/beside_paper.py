@@ -1,0 +1,191 @@
+"""The part of the report that puts large clusters beside the paper's results and the model's predictions."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from statistics import median
+
+from rapid.bench import published, simulated
+from rapid.bench.experiments import count_victims
+from rapid.bench.phases import split_sequences
+from rapid.bench.plots import BEGIN, Plot, create_figure, plot_view_sizes, render_svg
+from rapid.bench.prediction import MODELS
+from rapid.bench.runs import Run
+from rapid.bench.sections import Cell, Section, sections
+from rapid.bench.store import OK
+from rapid.bench.tables import NOTHING, find_title, spread
+
+INTRODUCTION = (
+    "The paper is Suresh et al., Stable and Consistent Membership at Scale with Rapid, USENIX ATC 2018."
+    " A tilde marks a value that was read off a chart. The model is one simulation of the same run, with the"
+    " same timers and number of cores, and with CPU costs that were fitted on a reference machine. All times"
+    " are real seconds. Slowed timers stretch waiting but not computing, so they cost gossip more time than"
+    " Rapid, and a time divided by the factor is not that of an unslowed cluster."
+)
+_SMALLEST = min(published.SIZES)
+
+
+@dataclass(frozen=True, slots=True)
+class Exhibit:
+    """A table with its header as the first row, and functions that draw its figures."""
+
+    title: str
+    text: str
+    table: Sequence[Sequence[str]]
+    plots: Sequence[Callable[[], Plot]] = ()
+
+
+def list_exhibits(runs: Iterable[Run]) -> Iterator[Exhibit]:
+    """Yield the paper's exhibits for each commit, machine and layout that has runs to put beside them."""
+    described = None
+    for section in sections(_select(runs), compare_commits=False):
+        if not (cells := _list_measured(section)):
+            continue
+        run = cells[0].runs[0]
+        if (setup := _describe_setup(run)) != described:
+            yield (described := setup)
+        for exhibit in _bootstrap(section) if run.experiment == "bootstrap" else _crash(section):
+            yield replace(exhibit, title=run.layout.annotate(exhibit.title))
+
+
+def _select(runs: Iterable[Run]) -> Iterator[Run]:
+    """Yield the runs of large clusters. A bootstrap loses the options that apply only after it."""
+    for run in split_sequences(runs):
+        is_large = run.nodes >= _SMALLEST or not run.layout.is_plain
+        if is_large and run.counts and run.moments and run.system != simulated.SYSTEM:
+            if run.experiment == "bootstrap":
+                yield replace(run, options=json.dumps(run.layout.as_options()))
+            elif run.experiment == "crash":
+                yield run
+
+
+def _describe_setup(run: Run) -> Exhibit:
+    layout = run.layout
+    sharing = f"up to {layout.members_per_process}, each with its own port, connections and caches"
+    table = [
+        ("", "here", "paper"),
+        ("machines", run.origin.machine, "100 virtual machines, 200 cores"),
+        ("members in a process", sharing if layout.members_per_process > 1 else "1", "1"),
+        ("timers", "defaults" + f" times {layout.slow:g}, in every system" * (layout.slow != 1), "defaults"),
+        ("Rapid runs on", run.origin.python, "Java"),
+        ("the joiners", "listen already, and are released at once", "start 10 s after the seed"),
+        ("sizes are recorded", "at every change", "once a second"),
+        ("few voters", "five of the members", "Rapid-C, a separate ensemble"),
+        ("Rapid detects a crash", "sooner if connections are refused", "when 4 of the last 10 probes failed"),
+    ]
+    return Exhibit(layout.annotate("Set-up"), f"Commit {run.origin.code}.", table)
+
+
+def _bootstrap(section: Section) -> Iterator[Exhibit]:
+    yield Exhibit(
+        "Figure 5: bootstrap time by size",
+        "Medians of the successful runs, with minimum and maximum.",
+        _tabulate(section, bootstrap_seconds=published.BOOTSTRAP),
+        [partial(_plot_times, section)],
+    )
+    yield Exhibit(
+        "Figure 7 and table 1: the sizes that members see",
+        "In the paper, Rapid reaches the full size in a few steps, and Memberlist passes through most sizes.",
+        _tabulate(section, bootstrap_sizes=published.SIZES),
+        list(_list_traces(section)),
+    )
+
+
+def _crash(section: Section) -> Iterator[Exhibit]:
+    options = json.loads(section.conditions.options)
+    cases = ", ".join(f"{count_victims(nodes, options)} of {nodes}" for nodes in section.sizes())
+    yield Exhibit(
+        "Figure 8: simultaneous crashes",
+        f"Here {cases} members are killed. In the paper 10 of 1000 fail, and Rapid removes them in one view.",
+        _tabulate(section, crash_views=published.VIEWS, crash_seconds=published.CRASH),
+        list(_list_traces(section)),
+    )
+
+
+def _list_measured(section: Section) -> list[Cell]:
+    return [cell for cell in section.cells if cell.runs[0].system not in MODELS.values()]
+
+
+def _find_model(section: Section, cell: Cell) -> Cell | None:
+    wanted = MODELS.get(cell.runs[0].system), cell.nodes
+    return next((other for other in section.cells if (other.runs[0].system, other.nodes) == wanted), None)
+
+
+def _tabulate(section: Section, **quantities: published.Published) -> list[list[str]]:
+    rows = [["system", "N", "runs", "quantity", "measured", "model", "paper"]]
+    for name, values in quantities.items():
+        for cell in _list_measured(section):
+            results = (_format_result(each, name) for each in (cell, _find_model(section, cell)))
+            quoted = published.quote(values, cell.runs[0].system, cell.nodes)
+            rows.append([cell.label, str(cell.nodes), cell.outcome, find_title(name), *results, quoted])
+    return rows
+
+
+def _format_result(cell: Cell | None, name: str) -> str:
+    """Return the median or, if no run succeeded, how far the first one got."""
+    if cell is None:
+        return NOTHING
+    if not cell.column(name) and (problems := cell.problems()):
+        return problems[0].splitlines()[0]
+    return spread(cell.column(name))
+
+
+def _list_traces(section: Section) -> Iterator[Callable[[], Plot]]:
+    """Yield a figure for each of the paper's sizes, or else for the largest."""
+    begin = BEGIN[section.conditions.experiment]
+    for nodes in [size for size in section.sizes() if size >= _SMALLEST] or section.sizes()[-1:]:
+        begun = ([run for run in cell.runs if run.at(begin)] for cell in section.cells if cell.nodes == nodes)
+        if shown := [min(runs, key=lambda run: run.outcome != OK) for runs in begun if runs]:
+            yield partial(plot_view_sizes, shown, begin)
+
+
+def _plot_times(section: Section) -> Plot:
+    """Plot a bar for each system and size, with marks for the model and the paper."""
+    figure, cells = create_figure(8.0, 3.6), _list_measured(section)
+    panel, sizes, labels = figure.subplots(), section.sizes(), list(dict.fromkeys(c.label for c in cells))
+    width = 0.8 / len(labels)
+    marks: dict[tuple[str, str], list[tuple[float, float]]] = {}
+    legend = {}
+    for cell in cells:
+        number = labels.index(cell.label)
+        place = sizes.index(cell.nodes) + (number + 0.5) * width - 0.4
+        times = cell.column("bootstrap_seconds")
+        height = median(times) if times else _measure_wait(cell.runs[0])
+        bar = panel.bar(place, height, 0.9 * width, color=f"C{number}", alpha=0.8 if times else 0.3)
+        if times or cell.label not in legend:
+            legend[cell.label] = bar
+        if times:
+            panel.vlines(place, min(times), max(times), color="0.2")
+        else:
+            panel.bar_label(bar, ["not formed"], fontsize="small", rotation=90, label_type="center")
+        if (model := _find_model(section, cell)) and (predicted := model.column("bootstrap_seconds")):
+            marks.setdefault(("model", "o"), []).append((place - width / 5, median(predicted)))
+        index, row = (
+            published.find_counterpart(cell.runs[0].system),
+            published.BOOTSTRAP_SECONDS.get(cell.nodes),
+        )
+        if index is not None and row:
+            marks.setdefault(("paper: 200 cores, not slowed", "D"), []).append(
+                (place + width / 5, row[index])
+            )
+    for label, bar in legend.items():
+        bar.set_label(label)
+    for (label, marker), points in marks.items():
+        face = "white" if marker == "o" else "black"
+        panel.plot(*zip(*points, strict=True), marker, color="black", markerfacecolor=face, label=label)
+    panel.set_xticks(range(len(sizes)), [f"N = {size}" for size in sizes])
+    panel.set(ylabel=find_title("bootstrap_seconds"), xlim=(-0.6, len(sizes) - 0.4))
+    panel.set_title(str(cells[0].runs[0].layout), fontsize="medium")
+    panel.legend(fontsize="small", loc="upper left", bbox_to_anchor=(1, 1))
+    caption = (
+        "Bars are medians, with a line from minimum to maximum. A pale bar ends where its run was given up."
+    )
+    return Plot(render_svg(figure), caption)
+
+
+def _measure_wait(run: Run) -> float:
+    released = run.at("released")
+    return run.moments[-1].at - released.at if released else 0.0

@@ -1,0 +1,89 @@
+"""Predicts a real run with the simulator: the same timers, voters and victims, on as many cores."""
+
+from __future__ import annotations
+
+import time
+
+from rapid.agent.fleet import Overdue
+from rapid.bench.embedded.group import slow_settings
+from rapid.bench.experiments import SEQUENCES, count_victims
+from rapid.bench.meter import Moment
+from rapid.bench.peers import PEERS, named
+from rapid.bench.progress import Progress
+from rapid.bench.store import Plan, Process
+from rapid.bench.trial import FOUNDER, JOINER
+from rapid.simulation import Processors, World
+
+EXPERIMENTS = ("bootstrap", "crash", "freeze", "bootstrap-crash")
+MODELS = {peer.name: "rapid-voters-model" if peer.voters else "rapid-model" for peer in PEERS if peer.module}
+"""The system under which each peer's prediction is stored."""
+_STEP = 0.5
+"""Virtual seconds between two updates of the progress."""
+_PATIENCE = 3
+"""The simulation of a step may take this many times the limit of the real one."""
+
+
+class Prediction:
+    """One simulated run, with the moments and views that a real one records."""
+
+    def __init__(self, plan: Plan, cores: int, limit: float, progress: Progress) -> None:
+        self.moments: list[Moment] = []
+        self._plan = plan
+        self._limit = limit
+        self._progress = progress
+        self._killed: dict[int, float] = {}
+        settings = slow_settings(plan.layout.slow, 2 * limit)
+        self.world = World(plan.number, settings, processors=Processors.measured(cores=cores))
+        voters = min(named(plan.system.removesuffix("-model")).voters or plan.nodes, plan.nodes)
+        self.world.add_members(voters)
+        if voters < plan.nodes:
+            self.world.add_members(plan.nodes - voters, votes=False)
+
+    def run(self) -> None:
+        """Raise Overdue if the members do not agree in time, and TimeoutError if simulating is too slow."""
+        world, experiment, options = self.world, self._plan.experiment, dict(self._plan.options)
+        world.start(world.hosts[0].endpoint)
+        self._agree("released")
+        world.start()
+        self._agree("formed")
+        world.run(options["settle"])
+        if experiment in SEQUENCES:
+            self._record("settled")
+        if count := count_victims(self._plan.nodes, options):
+            victims = world.hosts[-count:]
+            self._killed = {host.index: world.now for host in victims}
+            self._record("killed")
+            world.crash([host.endpoint for host in victims], silent=experiment == "freeze")
+            self._agree("agreed")
+            world.run(options["settle"])
+        self._record("settled")
+
+    def processes(self) -> list[Process]:
+        """Return every member with its views so far."""
+        return [
+            Process(
+                str(host.endpoint),
+                JOINER if host.index else FOUNDER,
+                0.0,
+                self._killed.get(host.index),
+                host.index,
+                tuple((seen.at, seen.configuration.size) for each in host.processes for seen in each.views),
+            )
+            for host in self.world.hosts
+        ]
+
+    def _agree(self, moment: str) -> None:
+        world, began, patience = self.world, self.world.now, _PATIENCE * self._limit
+        deadline = time.monotonic() + patience
+        while not world.run_until(world.agreed, min(_STEP, self._limit)):
+            passed = world.now - began
+            self._progress.step("virtual seconds:", passed, self._limit)
+            if passed >= self._limit:
+                self._record("failed")
+                raise Overdue(f"timed out after {self._limit:g} s: {world.summary()}")
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"simulating {passed:.0f} s took over {patience:g} s; raise --limit")
+        self._record(moment)
+
+    def _record(self, name: str) -> None:
+        self.moments.append(Moment(name, self.world.now))
