@@ -11,21 +11,21 @@ def require_whole(field: str, value: object, least: int, most: int | None = None
     if isinstance(value, int) and least <= value and (most is None or value <= most):
         return
     bounds = f"of at least {least}" if most is None else f"from {least} to {most}"
-    raise SettingsError(field, f"{value!r}; take a whole number {bounds}")
+    raise SettingsError(field, f"expected an integer {bounds}, got {value!r}")
 
 
 def require_number(field: str, value: object, *, whole: bool = False) -> None:
     """Refuse what is not a number, and NaN; with ``whole`` also what is not a whole number."""
     if whole and not isinstance(value, int):
-        raise SettingsError(field, f"{value!r} is not a whole number; take one")
+        raise SettingsError(field, f"expected an integer, got {value!r}")
     if not isinstance(value, int | float) or value != value:
-        raise SettingsError(field, f"{value!r} is not a number; take one")
+        raise SettingsError(field, f"expected a number, got {value!r}")
 
 
 def require_bool(field: str, value: object) -> None:
     """Refuse what is neither True nor False: most texts, such as "no", would count as True."""
     if not isinstance(value, bool):
-        raise SettingsError(field, f"{value!r}; take True or False")
+        raise SettingsError(field, f"expected True or False, got {value!r}")
 
 
 def require_flag(field: str, value: object) -> None:
@@ -44,10 +44,10 @@ def is_misread_as_flag(value: object) -> bool:
 def require_timeout(value: object) -> None:
     """Refuse a timeout that is neither seconds nor None. One below 0 is over already."""
     if value is not None and (not isinstance(value, int | float) or value != value):
-        raise SettingsError("timeout", f"{value!r}; take a number of seconds, or None to wait for ever")
+        raise SettingsError("timeout", f"expected a number of seconds, or None for no timeout, got {value!r}")
 
 
 def require_callable(field: str, value: object, instead: str) -> None:
     """Refuse what cannot be called; ``instead`` says what to give."""
     if not callable(value):
-        raise SettingsError(field, f"{value!r} cannot be called; give {instead}")
+        raise SettingsError(field, f"{value!r} is not callable; expected {instead}")

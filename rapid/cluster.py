@@ -280,7 +280,10 @@ class Cluster(Lifetime):
         except TimeoutError as error:
             if not limit.expired():
                 raise
-            problem = f"timed out after {timeout} s waiting for an agreement on the update; it may still come"
+            problem = (
+                f"timed out after {timeout} s waiting for the members to agree on the update; it may still"
+                " be applied"
+            )
             raise WaitTimeout(self._feed.explain(problem)) from error
 
     async def release_seat(
@@ -481,7 +484,7 @@ class Cluster(Lifetime):
             require_whole("size", size, 0)
         timeout = to_seconds("timeout", timeout)
         if predicate is not None:
-            require_callable("predicate", predicate, "a function of a view")
+            require_callable("predicate", predicate, "a function that takes a view")
         if self._feed.closed:
             raise StateError("the member is closed")
         self._services.require_view()
@@ -514,7 +517,7 @@ class Cluster(Lifetime):
         Returns:
             A function that ends the subscription.
         """
-        require_callable("callback", callback, "a function of a change")
+        require_callable("callback", callback, "a function that takes a change")
         self._services.require_same_process()
         subscription = Subscription(self._feed, callback)
         try:

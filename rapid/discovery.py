@@ -262,7 +262,9 @@ def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProv
     """
     require_callable("provider", provider, "a provider, such as discovery.dns(name, port)")
     if isinstance(provider, Directory | Witnessing):
-        raise SettingsError("provider", "it already proves which members have ended; pass it as it is")
+        raise SettingsError(
+            "provider", "this provider already detects which members have exited; pass it without witness()"
+        )
     seconds = to_seconds("wait", wait)
     if seconds is not None and not 0 < seconds < inf:
         raise SettingsError("wait", f"{wait}: expected a finite number of seconds above 0")
@@ -274,7 +276,7 @@ def _expand_home(path: str | os.PathLike[str]) -> Path:
         return Path(path).expanduser()
     except RuntimeError:
         raise SettingsError(
-            "seeds", f"{os.fspath(path)!r} has no known home; give an absolute path"
+            "seeds", f"cannot find the home directory in {os.fspath(path)!r}; give an absolute path"
         ) from None
 
 

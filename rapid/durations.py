@@ -37,10 +37,10 @@ _UNITS = {
 _AMOUNT = r"(\d+(?:\.\d*)?|\.\d+)\s*([^\W\d]+)\s*"
 _LONGEST_TEXT = 200
 _CAUSES = (
-    (r"\d,\d", "write no separator of thousands, and a decimal point, not a comma"),
-    (r"^-", "a duration is not negative"),
+    (r"\d,\d", "use a decimal point, not a comma, and no thousands separator"),
+    (r"^-", "a duration cannot be negative"),
     (r"\d:\d", "write each part with its unit, as in 1h30m"),
-    (r"^p[t\d]", "write 1h30m for PT1H30M of ISO 8601"),
+    (r"^p[t\d]", "ISO 8601 durations are not supported; write 1h30m instead of PT1H30M"),
     (r"\d\s*(mo|y)", "months and years have no fixed length"),
     (r"[a-z]\s*[\d.]+$", "the last number has no unit"),
 )
@@ -103,4 +103,4 @@ def require_seconds(field: str, value: Duration | None) -> float:
 
 def _not_a_duration(field: str, value: object) -> SettingsError:
     forms = "90 (seconds), '1m30s' or timedelta(seconds=90)"
-    return SettingsError(field, f"{value!r} is not a number; take one of these forms of a duration: {forms}")
+    return SettingsError(field, f"expected a duration, got {value!r}; use {forms}")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 WITHOUT_SSL = (
     "this Python was built without the module ssl: build it again with the development files of OpenSSL"
-    " (libssl-dev, openssl-devel), or take another one"
+    " (libssl-dev, openssl-devel), or use another Python"
 )
 
 

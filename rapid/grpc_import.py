@@ -130,9 +130,9 @@ def require_usable() -> None:
     is_on = _was_imported if _value is None else _value.lower() not in _OFF
     if _used_before_fork is not None and not is_on:
         raise StateError(
-            f"process {os.getpid()} was forked from {_used_before_fork} while gRPC was in use there, and "
-            "gRPC cannot be used then: open channels and servers after the fork, or start processes by "
-            "spawn or forkserver"
+            f"process {os.getpid()} was forked from {_used_before_fork} while gRPC was in use there, and"
+            " gRPC does not support that: open channels and servers after the fork, or start processes by"
+            " spawn or forkserver"
         )
 
 
@@ -159,7 +159,8 @@ def warn_at_fork() -> None:
         if next(forking, False):
             log.warning(
                 UNSAFE_FORK,
-                consequence="they may die of SIGSEGV or SIGABRT, though they never use this library",
+                consequence="forked child processes may crash with SIGSEGV or SIGABRT, even if they"
+                " never use this library",
                 remedy=f"grpc was imported before rapid: set {VARIABLE}=0 in the environment of this process",
             )
 

@@ -207,52 +207,56 @@ class Settings:
 
 
 _CHECKS: tuple[tuple[str, Callable[[Settings, Any], bool], str], ...] = (
-    ("k", lambda s, k: 1 <= k <= 32, "{} rings; take 1 to 32"),
-    ("h", lambda s, h: 1 <= h <= s.k, "high watermark {} is not within 1 to k={settings.k}"),
-    ("l", lambda s, l: 1 <= l <= s.h, "low watermark {} is not within 1 to h={settings.h}"),  # noqa: E741 - its name
-    ("detector_window", lambda s, n: 1 <= n <= 1024, "{} probes; take 1 to 1024"),
+    ("k", lambda s, k: 1 <= k <= 32, "must be between 1 and 32, got {}"),
+    ("h", lambda s, h: 1 <= h <= s.k, "the high watermark must be between 1 and k={settings.k}, got {}"),
+    ("l", lambda s, l: 1 <= l <= s.h, "the low watermark must be between 1 and h={settings.h}, got {}"),  # noqa: E741 - its name
+    ("detector_window", lambda s, n: 1 <= n <= 1024, "must be between 1 and 1024, got {} probes"),
     (
         "detector_failures",
         lambda s, n: 1 <= n <= s.detector_window,
-        "{} is not within 1 to detector_window={settings.detector_window}",
+        "must be between 1 and detector_window={settings.detector_window}, got {}",
     ),
     (
         "probe_interval probe_timeout probe_retry fast_round_timeout join_attempt_timeout join_backoff "
         "join_warning seed_probe_interval leave_timeout exit_timeout reinforcement_timeout report_lifetime "
         "quorum_timeout lease",
         lambda s, seconds: 0 < seconds < 86400,
-        "{} s; take more than 0 and less than a day",
+        "must be greater than 0 and less than a day, got {} s",
     ),
     (
         "join_timeout rejoin_timeout",
         lambda s, seconds: 0 < seconds < 86400 or seconds == inf,
-        "{} s; take more than 0 and less than a day, or inf for ever",
+        "must be greater than 0 and less than a day, or inf for no limit, got {} s",
     ),
     (
         "batch_idle_window batch_max_delay join_idle_window gossip_interval coordinator_stagger "
         "bootstrap_delay",
         lambda s, seconds: 0 <= seconds < 3600,
-        "{} s; take 0 or more and less than an hour",
+        "must be at least 0 and less than an hour, got {} s",
     ),
     (
         "probe_timeout",
         lambda s, seconds: seconds <= s.probe_interval,
-        "{} s exceeds probe_interval; take at most {settings.probe_interval}",
+        "must be at most probe_interval={settings.probe_interval}, got {} s",
     ),
     (
         # else a report could be withdrawn before its echoes had their time
         "report_lifetime",
         lambda s, seconds: seconds >= 3 * s.reinforcement_timeout,
-        "{} s is below three times reinforcement_timeout={settings.reinforcement_timeout}; raise it",
+        "must be at least three times reinforcement_timeout={settings.reinforcement_timeout}, got {} s",
     ),
     (
         "batch_idle_window",
         lambda s, seconds: seconds <= s.batch_max_delay,
-        "{} s exceeds batch_max_delay; take at most {settings.batch_max_delay}",
+        "must be at most batch_max_delay={settings.batch_max_delay}, got {} s",
     ),
-    ("full_mesh_limit view_history", lambda s, n: 1 <= n < 1 << 31, "{}; take 1 to 2147483647"),
-    ("message_limit", lambda s, n: 65536 <= n <= 1 << 30, "{}; take 65536 to 1073741824"),
-    ("queue_limit", lambda s, n: n >= 16, "{}; take at least 16"),
+    (
+        "full_mesh_limit view_history",
+        lambda s, n: 1 <= n < 1 << 31,
+        "must be between 1 and 2147483647, got {}",
+    ),
+    ("message_limit", lambda s, n: 65536 <= n <= 1 << 30, "must be between 65536 and 1073741824, got {}"),
+    ("queue_limit", lambda s, n: n >= 16, "must be at least 16, got {}"),
 )
 """What must hold of which settings, in this order, and what is wrong where it does not."""
 

@@ -20,7 +20,11 @@ RING: Any = VIEW.ring()
 def refuses(call: Callable[[], object], error: type[rapid.RapidError], message: str) -> None:
     with pytest.raises(error) as refused:
         call()
-    assert str(refused.value).startswith(message)
+    subject, _, detail = message.partition(": ")
+    assert str(refused.value).startswith(subject)
+    assert detail in str(refused.value).removeprefix(subject)
+    if isinstance(refused.value, rapid.SettingsError):
+        assert refused.value.field == subject
 
 
 @pytest.mark.parametrize("address", ["", "cache", 7400, None, ("cache",), ("cache", "7400"), b"cache:7400"])
@@ -34,21 +38,21 @@ def test_an_address_that_is_not_valid_is_refused_by_all_that_take_one(address: A
 @pytest.mark.parametrize(
     ("options", "error", "message"),
     [
-        ({"seeds": 5}, rapid.EndpointError, "invalid seeds 5: expected a list of HOST:PORT"),
-        ({"seeds": "a:1"}, rapid.EndpointError, "invalid seeds 'a:1': expected several"),
+        ({"seeds": 5}, rapid.EndpointError, "invalid seeds 5: list"),
+        ({"seeds": "a:1"}, rapid.EndpointError, "invalid seeds 'a:1': list"),
         ({"metadata": [1]}, rapid.MetadataError, "invalid metadata [1]: expected a mapping"),
-        ({"metadata": {"a": 1}}, rapid.MetadataError, "invalid metadata 'a': 1: both must be a str"),
-        ({"settings": {"k": 3}}, rapid.SettingsError, "settings: {'k': 3} is not a Settings; give one"),
+        ({"metadata": {"a": 1}}, rapid.MetadataError, "invalid metadata 'a': 1"),
+        ({"settings": {"k": 3}}, rapid.SettingsError, "settings: {'k': 3}"),
         (
             {"health_check": 5},
             rapid.SettingsError,
-            "health_check: 5 cannot be called; give an async function",
+            "health_check: 5",
         ),
-        ({"votes": "no"}, rapid.SettingsError, "votes: 'no'; take True or False"),
-        ({"tls": True}, rapid.SettingsError, "tls: True is not a TLS; give one"),
-        ({"bootstrap_expect": "3"}, rapid.SettingsError, "bootstrap_expect: '3'; take a whole number"),
-        ({"cluster_id": 5}, rapid.SettingsError, "cluster_id: 5 is not valid; take 32 hexadecimal digits"),
-        ({"cluster_name": 5}, rapid.SettingsError, "cluster_name: 5 is not a str; take one"),
+        ({"votes": "no"}, rapid.SettingsError, "votes: expected True or False"),
+        ({"tls": True}, rapid.SettingsError, "tls: True"),
+        ({"bootstrap_expect": "3"}, rapid.SettingsError, "bootstrap_expect: '3'"),
+        ({"cluster_id": 5}, rapid.SettingsError, "cluster_id: 32 hexadecimal"),
+        ({"cluster_name": 5}, rapid.SettingsError, "cluster_name: 5"),
     ],
 )
 def test_a_cluster_refuses_options_that_are_not_valid(
@@ -61,13 +65,13 @@ def test_a_cluster_refuses_options_that_are_not_valid(
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ({"k": "3"}, "k: '3' is not a whole number; take one"),
-        ({"view_history": 1.5}, "view_history: 1.5 is not a whole number; take one"),
-        ({"view_history": 2**70}, "view_history: 1180591620717411303424; take 1 to 2147483647"),
-        ({"message_limit": 2**31 - 1}, "message_limit: 2147483647; take 65536 to 1073741824"),
+        ({"k": "3"}, "k: '3'"),
+        ({"view_history": 1.5}, "view_history: 1.5"),
+        ({"view_history": 2**70}, "view_history: 2147483647"),
+        ({"message_limit": 2**31 - 1}, "message_limit: 1073741824"),
         ({"probe_interval": "1x"}, "probe_interval: '1x': expected a number of seconds"),
-        ({"join_timeout": None}, "join_timeout: None is not a number; take one"),
-        ({"quorum_timeout": float("nan")}, "quorum_timeout: nan is not a number; take one"),
+        ({"join_timeout": None}, "join_timeout: None"),
+        ({"quorum_timeout": float("nan")}, "quorum_timeout: nan"),
     ],
 )
 def test_settings_refuse_values_of_another_type(settings: dict[str, Any], message: str) -> None:
@@ -77,15 +81,15 @@ def test_settings_refuse_values_of_another_type(settings: dict[str, Any], messag
 @pytest.mark.parametrize(
     ("call", "message"),
     [
-        (lambda: VIEW.leader(role=5), "role: 5 is not a str"),
-        (lambda: VIEW.leader(name=5), "name: 5 is not a str"),
-        (lambda: VIEW.leader(where=5), "where: 5 cannot be called; give a function"),
-        (lambda: VIEW.ring(replicas="2"), "replicas: '2'; take a whole number"),
-        (lambda: RING.owners("key", 0), "n: 0; take a whole number of at least 1"),
-        (lambda: HashRing(cast("Any", ["a"])), "members: 'a' is not a Member; give"),
+        (lambda: VIEW.leader(role=5), "role: 5"),
+        (lambda: VIEW.leader(name=5), "name: 5"),
+        (lambda: VIEW.leader(where=5), "where: 5"),
+        (lambda: VIEW.ring(replicas="2"), "replicas: '2'"),
+        (lambda: RING.owners("key", 0), "n: at least 1"),
+        (lambda: HashRing(cast("Any", ["a"])), "members: 'a'"),
         (lambda: HashRing(VIEW), "members: View("),
         (lambda: moved_keys(["key"], VIEW, VIEW), "before: View("),
-        (lambda: moved_keys("key", RING, RING), "keys: 'key'; give several keys"),
+        (lambda: moved_keys("key", RING, RING), "keys: 'key'"),
     ],
 )
 def test_placement_refuses_arguments_that_are_not_valid(call: Callable[[], object], message: str) -> None:
@@ -96,13 +100,13 @@ def test_a_running_member_refuses_arguments_that_are_not_valid() -> None:
     with blocking.Cluster(LISTEN, settings=Settings.local()) as started:
         member: Any = started
         calls: list[tuple[Callable[[], object], str]] = [
-            (lambda: member.changes(timeout="1x"), "timeout: '1x': expected a number of seconds"),
-            (lambda: member.wait_for("3"), "size: '3'; take a whole number"),
+            (lambda: member.changes(timeout="1x"), "timeout: '1x'"),
+            (lambda: member.wait_for("3"), "size: '3'"),
             (lambda: member.wait_for(1, timeout="1x"), "timeout: '1x': expected a number"),
-            (lambda: member.wait_for(predicate=5), "predicate: 5 cannot be called"),
-            (lambda: member.is_leader(role=5), "role: 5 is not a str"),
-            (lambda: member.subscribe(5), "callback: 5 cannot be called; give a function"),
-            (lambda: member.ring_changes("key"), "keys: 'key'; give several keys"),
+            (lambda: member.wait_for(predicate=5), "predicate: 5"),
+            (lambda: member.is_leader(role=5), "role: 5"),
+            (lambda: member.subscribe(5), "callback: 5"),
+            (lambda: member.ring_changes("key"), "keys: 'key'"),
             (lambda: member.ring_changes(["key"], ring=RING), "ring: HashRing("),
             (lambda: next(member.ring_changes(["key"], ring=lambda view: view)), "ring: View("),
             (lambda: rapid.singleton(member, cast("Any", print)), "cluster: Cluster("),

@@ -137,8 +137,8 @@ def test_a_child_forked_while_the_application_uses_grpc_is_told_what_to_do(use: 
     """It would hang, or be ended by gRPC."""
     before, after = used("rapid.runtime.member_run", "grpc", use + "; until_named()")
     assert before == "2", "a fork after the import alone does no harm"
-    assert "while gRPC was in use there" in after
-    assert "open channels and servers after the fork" in after
+    assert "gRPC was in use" in after
+    assert "after the fork" in after
 
 
 def test_a_child_forked_once_the_application_has_closed_its_channel_may_have_a_member() -> None:

@@ -98,11 +98,11 @@ async def test_what_tools_print(output):
 @pytest.mark.parametrize(
     ("output", "cause"),
     [
-        ('[{"ip": "10.0.0.1"}]', "line 1: found a JSON or YAML object"),
-        ("- ip: 10.0.0.1", "line 1: found a JSON or YAML object"),
-        ("NAME IP\nnode 10.0.0.1", "line 1: found the header of a table"),
+        ('[{"ip": "10.0.0.1"}]', "line 1: found a JSON"),
+        ("- ip: 10.0.0.1", "line 1: found a JSON"),
+        ("NAME IP\nnode 10.0.0.1", "line 1: found the header"),
         ('["10.0.0.1",\n"10.0.0.2"', "cut off"),
-        ("10.0.0.1 7400", "'7400' is neither a name nor an IP address"),
+        ("10.0.0.1 7400", "'7400' is neither"),
         ("a\nip=10.0.0.1", "line 2: .* punctuation"),
         ("node[1-3]", "invalid host"),
         ("[" + ":" * 100_000 + "x[", "invalid"),

@@ -210,7 +210,7 @@ class Admin:
         if not any(map(found.get, ("member", "removals", "alerts", "refusals", "failures"))):
             return _error_response(
                 404,
-                f"{endpoint} is not a member, and this agent remembers no removal of it; ask an agent that"
+                f"{endpoint} is not a member, and this agent has no record of its removal; ask an agent that"
                 " was in the cluster at that time",
             )
         return JSONResponse(deprecated.with_json_keys(found))
@@ -425,7 +425,7 @@ def _parse_update(body: bytes) -> tuple[dict[str, str | None], bool | None]:
     metadata, votes = wanted.get("metadata", {}), wanted.get("votes")
     if not isinstance(metadata, dict):
         raise MetadataError(
-            f"invalid metadata {metadata!r}: expected an object with a text or null for each key"
+            f"invalid metadata {metadata!r}: expected an object with a string or null for each key"
         )
     if votes is not None:
         require_bool("votes", votes)
@@ -438,7 +438,9 @@ def _error_response(status: int, problem: str) -> JSONResponse:
 
 async def _not_found(request: Request, error: Exception) -> Response:
     status = getattr(error, "status_code", 404)
-    return _error_response(status, f"not found: {request.method} {request.url.path}; docs/agent.md lists all")
+    return _error_response(
+        status, f"not found: {request.method} {request.url.path}; docs/agent.md lists all routes"
+    )
 
 
 async def _unavailable(request: Request, error: Exception) -> Response:

@@ -46,7 +46,7 @@ class AdminAccess:
             if not compare_digest(given.encode(), self.token.encode()):
                 return 401, f"wrong or missing token: set RAPID_ADMIN_TOKEN to the {self._token_name}"
         elif self.needs_token:
-            return 403, "commands are disabled: the application has given rapid.admin.Admin no token"
+            return 403, "commands are disabled: the application created rapid.admin.Admin with no token"
         elif not self.loopback:
             return 403, (
                 "commands are disabled: the agent can be reached from other hosts and has no admin_token; set"

@@ -105,7 +105,10 @@ class AgentConfig:
         """Return the address of the admin endpoint, or None when there is none."""
         if self.admin is None:
             if self.placement is not None:
-                raise SettingsError("placement", "no effect without admin, which shows it")
+                raise SettingsError(
+                    "placement",
+                    "no effect without admin, because only the admin endpoint shows the placement",
+                )
             return None
         with _named("admin"):
             endpoint = admin_endpoint(self.admin)

@@ -90,7 +90,9 @@ class MemberControl:
                 self._pending = {}
                 return view
         except TimeoutError:
-            raise WaitTimeout(self._explain_timeout("the member goes on asking them")) from None
+            raise WaitTimeout(
+                self._explain_timeout("the request stays pending and may still succeed")
+            ) from None
 
     async def survey_work(self) -> Mapping[Endpoint, tuple[WorkStatus, ...] | None]:
         """See :meth:`rapid.Cluster.survey_work`."""

@@ -169,7 +169,7 @@ def _with_stored_name(config: AgentConfig, warn: Warn) -> AgentConfig:
     # the member reports a file that cannot be used
     with suppress(StateFileError), closing(StateFile(config.state)) as file:
         if file.read_cluster_name() == trimmed:
-            warn(f"cluster_name: using {trimmed!r} after all, which is the name in {config.state}")
+            warn(f"cluster_name: using {trimmed!r}, because that is the name stored in {config.state}")
             return replace(config, cluster_name=trimmed)
     return config
 

@@ -79,7 +79,7 @@ def read_shared_secrets(value: object, doubts: list[str]) -> str:
     """Read one secret or a list, for :meth:`rapid.TLS.from_secret`. The error does not quote the value."""
     items = value if isinstance(value, list) else [value]
     if not all(isinstance(item, str) for item in items):
-        raise ValueError("expected text in quotation marks, or a list of texts")
+        raise ValueError("expected text in quotation marks, or a list of strings")
     return trim("\n".join(map(str, items)))
 
 
@@ -94,7 +94,7 @@ def read_free_text(value: object, doubts: list[str]) -> str:
         doubts.append(f"{text!r} is read as {trim(text)!r}")
         text = trim(text)
     if trim(text) != text:
-        doubts.append(f"{text!r} keeps the white space at its ends")
+        doubts.append(f"{text!r} has leading or trailing white space, which is kept")
     elif unquote(text) != text and not isinstance(value, Verbatim):
         doubts.append(f"the quotation marks in {text} are part of the value")
     return str(text)

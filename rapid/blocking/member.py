@@ -270,7 +270,7 @@ class Cluster:
         Raises:
             StateError: The process can start no thread.
         """
-        require_callable("callback", callback, "a function of a change")
+        require_callable("callback", callback, "a function that takes a change")
         changes = Changes(self._cluster)
 
         def follow() -> None:
@@ -334,7 +334,7 @@ class Changes(Reader):
                 left = None if until is None else min(threading.TIMEOUT_MAX, until - time.monotonic())
                 if not woken.wait(None if left is None else max(0.0, left)):
                     raise WaitTimeout(
-                        f"timed out after {self._timeout} s waiting for a change; the iteration can go on"
+                        f"timed out after {self._timeout} s waiting for a change; you can continue to iterate"
                     )
             finally:
                 # Ctrl-C may end the wait

@@ -301,7 +301,9 @@ class schedule(ThreadBlock):  # noqa: N801 - it reads like a function: with bloc
         member = unwrap(cluster)
         self._schedule = scheduling.schedule(
             member,
-            OnThread("job", job, "a function of a tick and a token", stops=requires_arguments(job, 3)),
+            OnThread(
+                "job", job, "a function that takes a tick and a token", stops=requires_arguments(job, 3)
+            ),
             every=every,
             cron=cron,
             name=choose_name(name, job),

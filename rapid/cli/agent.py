@@ -57,7 +57,7 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
     def option(*names: str, help: str, **rest: Any) -> None:
         parser.add_argument(*names, default=SUPPRESS, help=help, **rest)
 
-    option("--listen", metavar="HOST:PORT", help="the address to listen on; port 0 takes any free port")
+    option("--listen", metavar="HOST:PORT", help="the address to listen on; port 0 picks a free port")
     option(
         "--advertise",
         metavar="HOST:PORT",
@@ -79,7 +79,7 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
         "--settings",
         type=lambda text: unquote(text).lower(),
         choices=BASES,
-        help="timeouts for this kind of network (lan)",
+        help="timeouts for this kind of network (default: lan)",
     )
     option(
         "--set",
@@ -91,23 +91,41 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
     option(
         "--bootstrap-expect",
         metavar="N",
-        help="bootstrap a cluster only when N processes have found each other (1)",
+        help="bootstrap a cluster only when N processes have found each other (default: 1)",
     )
     option(
         "--witness",
         action=argparse.BooleanOptionalAction,
-        help="the seeds list all replicas that may run: continue without voters that stay unlisted",
+        help="treat the seeds as the platform's list of all replicas, and continue without voters that"
+        " it no longer lists",
     )
-    option("--witness-wait", metavar="SECONDS", help="how long a voter must stay unlisted (14)")
+    option(
+        "--witness-wait",
+        metavar="SECONDS",
+        help="how long a voter must be missing from that list before the others continue (default: 14)",
+    )
     option(
         "--self-check",
         metavar="URL",
-        help="be sick while a GET of this URL gives no 2xx status: keep the vote, get no work or requests",
+        help="mark this member as sick while a GET of this URL returns no 2xx status; it then still"
+        " votes, but gets no work or requests",
     )
-    option("--self-check-interval", metavar="SECONDS", help="the time between these checks (2)")
-    option("--self-check-timeout", metavar="SECONDS", help="the time that one may take (half the interval)")
-    option("--self-check-failures", metavar="N", help="failures in a row that make the member sick (2)")
-    option("--self-check-passes", metavar="N", help="passes in a row that make it well again (2)")
+    option("--self-check-interval", metavar="SECONDS", help="the time between two self-checks (default: 2)")
+    option(
+        "--self-check-timeout",
+        metavar="SECONDS",
+        help="the timeout of one self-check (default: half the interval)",
+    )
+    option(
+        "--self-check-failures",
+        metavar="N",
+        help="consecutive failures that mark the member as sick (default: 2)",
+    )
+    option(
+        "--self-check-passes",
+        metavar="N",
+        help="consecutive successes that mark it as healthy again (default: 2)",
+    )
     option("--cluster-id", metavar="HEX", help="join only the cluster with this id")
     option("--cluster-name", metavar="NAME", help="join only processes with the same name")
     option(
@@ -137,7 +155,7 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
     option(
         "--tls-mutual",
         action=argparse.BooleanOptionalAction,
-        help="require a certificate of members that connect (the default)",
+        help="require a client certificate from members that connect (the default)",
     )
     option(
         "--tls-verify-address",
@@ -236,7 +254,9 @@ def _configure_service(parser: argparse.ArgumentParser) -> None:
         default=SUPPRESS,
         help="show the placement in this SQLite file, which rapid.declarative writes, at the admin endpoint",
     )
-    parser.add_argument("--config", metavar="FILE", help="a TOML file with further options (RAPID_CONFIG)")
+    parser.add_argument(
+        "--config", metavar="FILE", help="a TOML file with further options (default: RAPID_CONFIG)"
+    )
     parser.add_argument("--json", action="store_true", help="print one JSON object a line instead of text")
     parser.add_argument(
         "--wait",

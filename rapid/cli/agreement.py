@@ -28,7 +28,8 @@ def disagreements(sequences: Mapping[str, Sequence[View]]) -> list[str]:
         for view in views:
             other, known = first.setdefault(view["version"], (process, view))
             found += [
-                f"version {view['version']}: {process} has the {name} {view[name]}, {other} has {known[name]}"
+                f"version {view['version']}: the {name} is {view[name]} on {process}, but {known[name]} on"
+                f" {other}"
                 for name in ("cluster_id", "digest", "size")
                 if view[name] != known[name]
             ]

@@ -59,7 +59,11 @@ def configure(parser: argparse.ArgumentParser) -> None:
     results = "results of 'rapid bench run'"
     report.add_argument("db", nargs="?", type=Path, default=FILE, help=f"{results} (%(default)s)")
     report.add_argument(
-        "--out", type=Path, default=Path("bench-report"), metavar="DIR", help="where to write (%(default)s)"
+        "--out",
+        type=Path,
+        default=Path("bench-report"),
+        metavar="DIR",
+        help="where to write (default: %(default)s)",
     )
     report.add_argument("--compare-commits", action="store_true", help="show several commits in one figure")
     report.set_defaults(action=_report)
@@ -117,9 +121,15 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
         type=_sizes,
         default=(50, 100, 200),
         metavar="N,...",
-        help="sizes of the clusters (50,100,200)",
+        help="sizes of the clusters (default: 50,100,200)",
     )
-    add("--runs", type=_positive, default=5, metavar="N", help="runs of each combination (%(default)s)")
+    add(
+        "--runs",
+        type=_positive,
+        default=5,
+        metavar="N",
+        help="runs of each combination (default: %(default)s)",
+    )
     add(
         "--peers",
         type=_peers,
@@ -132,19 +142,26 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
         type=_sizes,
         default=(),
         metavar="N,...",
-        help="sizes of additional simulated clusters, such as 100,1000,10000; for bootstrap and crash (none)",
+        help="sizes of additional simulated clusters, such as 100,1000,10000; for bootstrap and crash"
+        " (default: none)",
     )
-    add("--db", type=Path, default=FILE, metavar="FILE", help="the file to add the results to (%(default)s)")
+    add(
+        "--db",
+        type=Path,
+        default=FILE,
+        metavar="FILE",
+        help="the file to add the results to (default: %(default)s)",
+    )
     add(
         "--inventory",
         type=Path,
         metavar="FILE",
-        help="run on the hosts of this Ansible inventory, which need SSH and Python (this machine)",
+        help="run on the hosts of this Ansible inventory, which need SSH and Python (default: this machine)",
     )
     add(
         "--commit",
         metavar="REVISION",
-        help="measure this version of the package, from its git checkout (the running version)",
+        help="measure this version of the package, from its git checkout (default: the running version)",
     )
     add(
         "--resume",
@@ -162,16 +179,22 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
         type=duration,
         default=5.0,
         metavar="SECONDS",
-        help="pause between two steps (%(default)g)",
+        help="pause between two steps (default: %(default)g)",
     )
-    add("--window", type=duration, default=60.0, metavar="SECONDS", help="duration of idle (%(default)g)")
+    add(
+        "--window",
+        type=duration,
+        default=60.0,
+        metavar="SECONDS",
+        help="duration of idle (default: %(default)g)",
+    )
     victims = parser.add_mutually_exclusive_group()
     victims.add_argument(
         "--fraction",
         type=float,
         default=0.1,
         metavar="F",
-        help="fraction of the members that crash kills and freeze stops (%(default)g)",
+        help="fraction of the members that crash kills and freeze stops (default: %(default)g)",
     )
     victims.add_argument("--kill", type=_positive, metavar="N", help="their number, instead of a fraction")
     add(
@@ -179,21 +202,21 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
         type=duration,
         default=80.0,
         metavar="SECONDS",
-        help="duration of loss and flipflop (%(default)g)",
+        help="duration of loss and flipflop (default: %(default)g)",
     )
     add(
         "--period",
         type=duration,
         default=20.0,
         metavar="SECONDS",
-        help="how long flipflop drops packets, and then none (%(default)g)",
+        help="how long flipflop drops packets, and then none (default: %(default)g)",
     )
     add(
         "--restarts",
         type=_positive,
         default=10,
         metavar="N",
-        help="the most members that churn restarts (%(default)s)",
+        help="the most members that churn restarts (default: %(default)s)",
     )
     add(
         "--cold",

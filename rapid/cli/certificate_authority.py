@@ -75,10 +75,10 @@ class CertificateAuthority:
             signer = load_pem_private_key(key.read_bytes(), password=None)
         except (ValueError, TypeError, OSError) as error:
             raise CertificateError(
-                f"cannot use the authority of {certificate} and {key}: {error}; take another directory"
+                f"cannot use the authority of {certificate} and {key}: {error}; use another directory"
             ) from error
         if not isinstance(signer, ec.EllipticCurvePrivateKey) or signer.public_key() != found.public_key():
-            raise CertificateError(f"{key} is not the key of {certificate}; take another directory")
+            raise CertificateError(f"{key} is not the key of {certificate}; use another directory")
         return cls(directory, found, signer)
 
     @classmethod
@@ -103,8 +103,8 @@ class CertificateAuthority:
         until = now + timedelta(days=days)
         if until > self._certificate.not_valid_after_utc:
             raise CertificateError(
-                f"the authority in {self._directory} is valid until "
-                f"{self._certificate.not_valid_after_utc:%Y-%m-%d}; take fewer days or another directory"
+                f"the authority in {self._directory} is valid until"
+                f" {self._certificate.not_valid_after_utc:%Y-%m-%d}; use fewer days or another directory"
             )
         key = ec.generate_private_key(ec.SECP256R1())
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, label[:64])])

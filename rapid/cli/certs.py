@@ -28,7 +28,11 @@ def configure(parser: argparse.ArgumentParser) -> None:
         help="a name or address at which others reach the member; repeatable, the first names the files",
     )
     parser.add_argument(
-        "--days", type=int, default=90, metavar="N", help="how long the certificate is valid (%(default)s)"
+        "--days",
+        type=int,
+        default=90,
+        metavar="N",
+        help="how long the certificate is valid (default: %(default)s)",
     )
 
 

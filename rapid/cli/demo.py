@@ -34,22 +34,23 @@ def configure(parser: argparse.ArgumentParser) -> None:
         " are gone, 1 when not, 2 for bad arguments."
     )
     parser.add_argument(
-        "--nodes", type=int, default=30, metavar="N", help="number of processes (%(default)s)"
+        "--nodes", type=int, default=30, metavar="N", help="number of processes (default: %(default)s)"
     )
     parser.add_argument(
-        "--kill", type=int, default=5, metavar="N", help="how many of them to kill (%(default)s)"
+        "--kill", type=int, default=5, metavar="N", help="how many of them to kill (default: %(default)s)"
     )
     parser.add_argument(
         "--voters",
         type=int,
         metavar="N",
-        help="let only N processes vote, and kill others, of which any number may fail at once (all vote)",
+        help="let only N processes vote, and kill only non-voters, of which any number may fail at once"
+        " (default: all vote)",
     )
     parser.add_argument(
         "--settings",
         choices=("lan", "wan", "local"),
         default="lan",
-        help="settings of the members (%(default)s)",
+        help="settings of the members (default: %(default)s)",
     )
     parser.add_argument(
         "--seed-random", type=int, metavar="N", help="random seed for choosing the processes to kill"
@@ -59,7 +60,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         type=duration,
         default=60.0,
         metavar="SECONDS",
-        help="give up on a step after this long (%(default)g)",
+        help="give up on a step after this long (default: %(default)g)",
     )
     parser.add_argument("--json", action="store_true", help="print only the summary, as one JSON object")
 
@@ -83,11 +84,14 @@ def _check_numbers(nodes: int, kill: int, voters: int | None) -> str | None:
         if nodes >= 2 and 0 <= 2 * kill < nodes:
             return None
         return (
-            f"cannot kill {kill} of {nodes} nodes: take at least 2 nodes and kill fewer than half, since only"
+            f"cannot kill {kill} of {nodes} nodes: use at least 2 nodes and kill fewer than half, since only"
             " a majority can agree"
         )
     if not 0 < voters < nodes:
-        return f"cannot have {voters} voters among {nodes} nodes: take at least 1, and fewer than nodes"
+        return (
+            f"cannot have {voters} voters among {nodes} nodes: expected at least 1, and fewer voters than"
+            " nodes"
+        )
     if not 0 <= kill <= nodes - voters:
         return f"cannot kill {kill} nodes: {nodes - voters} of {nodes} do not vote, and only those are killed"
     return None

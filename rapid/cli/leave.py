@@ -12,7 +12,7 @@ from rapid.cli import remote
 def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid leave``."""
     parser.description = (
-        "Make a running agent leave its cluster and end. Returns when the others have agreed on a view"
+        "Make a running agent leave its cluster and exit. Returns when the others have agreed on a view"
         " without it. For an agent with an admin_token, set RAPID_ADMIN_TOKEN."
     )
     remote.configure(parser)

@@ -13,7 +13,13 @@ from rapid.cli import remote
 def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid locks``."""
     parser.description = "List the holders and the waiters of each lock in the agent's cluster."
-    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="only names that begin so")
+    parser.add_argument(
+        "prefix",
+        nargs="?",
+        default="",
+        metavar="PREFIX",
+        help="list only the locks whose names start with this prefix",
+    )
     remote.configure(parser)
 
 

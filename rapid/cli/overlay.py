@@ -26,9 +26,15 @@ def configure(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--json", action="store_true", help="print one JSON object instead of text")
     default = Settings()
-    parser.add_argument("--k", type=int, default=default.k, metavar="K", help="number of rings (%(default)s)")
     parser.add_argument(
-        "--l", type=int, default=default.l, metavar="L", help="low watermark, for --analyse (%(default)s)"
+        "--k", type=int, default=default.k, metavar="K", help="number of rings (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--l",
+        type=int,
+        default=default.l,
+        metavar="L",
+        help="low watermark, for --analyse (default: %(default)s)",
     )
     parser.add_argument(
         "--analyse",

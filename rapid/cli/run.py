@@ -38,7 +38,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Join a cluster, and run COMMAND on exactly one of the members with this name; the others stand by."
         " The command finds its fencing token in RAPID_TOKEN. SIGTERM and SIGINT end it and this member;"
-        " SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGWINCH are passed on. The member takes the options,"
+        " SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGWINCH are passed on. The member accepts the options,"
         " variables and file of 'rapid agent'."
     )
     parser.epilog = (
@@ -59,14 +59,14 @@ def configure(parser: argparse.ArgumentParser) -> None:
         dest="shards",
         type=_parse_exact_shards,
         metavar="NAME,...",
-        help="the same for names that are only split at commas, so that 1-10,21-30 is two shards",
+        help="like --shards, but without ranges: 1-10,21-30 is two shards named 1-10 and 21-30",
     )
     parser.add_argument(
         "--grace",
         type=_parse_grace,
         default=10.0,
         metavar="SECONDS",
-        help="time between SIGTERM and SIGKILL at a planned stop or move (10)",
+        help="time between SIGTERM and SIGKILL at a planned stop or move (default: 10)",
     )
     agent._configure_member(parser)
     agent._configure_seeds(parser.add_mutually_exclusive_group())
@@ -78,7 +78,9 @@ def configure(parser: argparse.ArgumentParser) -> None:
         metavar="[HOST:]PORT",
         help=f"serve the agent's admin endpoint, by default at {ADMIN}. Needs the extra 'agent'",
     )
-    parser.add_argument("--config", metavar="FILE", help="a TOML file with further options (RAPID_CONFIG)")
+    parser.add_argument(
+        "--config", metavar="FILE", help="a TOML file with further options (default: RAPID_CONFIG)"
+    )
     parser.add_argument("program", nargs=argparse.REMAINDER, metavar="COMMAND", help="the command to run")
 
 

@@ -40,9 +40,9 @@ def configure(parser: argparse.ArgumentParser) -> None:
         "--seeds",
         type=seeds,
         metavar="FIRST-LAST",
-        help="a range of seeds, or one seed (0-99)",
+        help="a range of seeds, or one seed (default: 0-99)",
     )
-    add("--jobs", type=jobs, default=1, metavar="N", help="processes to use (%(default)s)")
+    add("--jobs", type=jobs, default=1, metavar="N", help="processes to use (default: %(default)s)")
     add(
         "--time-limit",
         type=seconds,
@@ -54,7 +54,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         "--coverage",
         type=int,
         metavar="N",
-        help=f"fail when a fault or path never occurred in N or more seeds ({COVERAGE})",
+        help=f"fail when a fault or path never occurred in N or more seeds (default: {COVERAGE})",
     )
     add(
         "--self-test",

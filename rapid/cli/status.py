@@ -43,13 +43,14 @@ _TLS_OPTIONS = {
 def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid status``."""
     parser.description = (
-        "Ask members on their own ports, follow their views to all others, and print a row for each. Then say"
-        " what is wrong and what to do. It needs no agent and no quorum, joins nothing and changes nothing."
-        " TLS is configured as for 'rapid agent': by these options, RAPID_* variables or a file."
+        "Query the given members on their own ports, find all other members from their views, and print a"
+        " row for each. Then report problems and how to fix them. The command needs no agent and no quorum,"
+        " and does not join or change the cluster. TLS is configured as for 'rapid agent': by these"
+        " options, RAPID_* variables or a file."
     )
     parser.epilog = (
-        "Exit status: 0 for a healthy cluster, 1 for a sick one, 2 for bad arguments, 3 when no member gives"
-        " its status."
+        "Exit status: 0 for a healthy cluster, 1 for an unhealthy one, 2 for bad arguments, 3 when no"
+        " member reports its status."
     )
     parser.add_argument("members", nargs="*", metavar="HOST:PORT", help="the address of any member")
     parser.add_argument(
@@ -62,33 +63,45 @@ def configure(parser: argparse.ArgumentParser) -> None:
         "--cluster-name",
         default=argparse.SUPPRESS,
         metavar="NAME",
-        help="the one service to ask among those of the directory (RAPID_CLUSTER_NAME); by default all",
+        help="query only the members of the directory that have this cluster name (default:"
+        " RAPID_CLUSTER_NAME, else all)",
     )
     parser.add_argument(
-        "--json", action="store_true", help="print all that the members say, as for a bug report"
+        "--json",
+        action="store_true",
+        help="print the members' complete reports, for example for a bug report",
     )
     parser.add_argument(
-        "--timeout", type=_seconds, default=TIMEOUT, metavar="SECONDS", help="the wait for each member (2)"
+        "--timeout",
+        type=_seconds,
+        default=TIMEOUT,
+        metavar="SECONDS",
+        help="how long to wait for each member (default: 2)",
     )
     parser.add_argument(
         "--stuck-after",
         type=_seconds,
         default=30.0,
         metavar="SECONDS",
-        help="the time for which a lock that others wait for may stay with one holder (30)",
+        help="report a lock that one holder keeps for longer than this while others wait (default: 30)",
     )
     parser.add_argument(
         "--patience",
         type=_seconds,
         default=10.0,
         metavar="SECONDS",
-        help="the wait for a state that also occurs in joins, leaves and restarts to pass (10)",
+        help="how long to wait for a problem to disappear if a join, leave or restart may explain it"
+        " (default: 10)",
     )
     for name, (metavar, text) in _TLS_OPTIONS.items():
         parser.add_argument(
             f"--{name.replace('_', '-')}", default=argparse.SUPPRESS, metavar=metavar, help=text
         )
-    parser.add_argument("--config", metavar="FILE", help="an agent's TOML file, for its TLS (RAPID_CONFIG)")
+    parser.add_argument(
+        "--config",
+        metavar="FILE",
+        help="an agent's TOML file from which to read the TLS options (default: RAPID_CONFIG)",
+    )
 
 
 def _seconds(text: str) -> float:
@@ -118,7 +131,9 @@ def run(args: argparse.Namespace) -> int:
             name = config.cluster_name if config.cluster_name or "cluster_name" in options else None
             given += _read_directory(directory, name)
         elif "cluster_name" in options:
-            raise SettingsError("cluster_name", "it selects a service in --seed-directory; give that too")
+            raise SettingsError(
+                "cluster_name", "this option selects a service in a directory, so it needs --seed-directory"
+            )
         elif not given:
             raise EndpointError("no member to ask: give its HOST:PORT, or --seed-directory")
         if not given:

@@ -54,7 +54,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         study = inner.add_parser(name, help=command.what, description=_sentence(command.what))
         command.options(study)
         add = study.add_argument
-        add("--seed", type=int, default=1, metavar="N", help="random seed (%(default)s)")
+        add("--seed", type=int, default=1, metavar="N", help="random seed (default: %(default)s)")
         add(
             "--plot",
             type=Path,
@@ -62,7 +62,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
             help="also write a plot to this file (needs the extra 'analysis')",
         )
         # no defaults here, so that values given before the study's name are kept
-        add("--jobs", type=jobs, default=argparse.SUPPRESS, metavar="N", help="processes to use (1)")
+        add("--jobs", type=jobs, default=argparse.SUPPRESS, metavar="N", help="processes to use (default: 1)")
         add("--json", action="store_true", default=argparse.SUPPRESS, help="print one JSON object")
 
 
@@ -114,23 +114,41 @@ def jobs(text: str) -> int:
 def _conflict_options(parser: argparse.ArgumentParser) -> None:
     default = ConflictStudy()
     add = parser.add_argument
-    add("--nodes", type=int, default=default.nodes, metavar="N", help="members of a cluster (%(default)s)")
-    add("--k", type=int, default=default.k, metavar="K", help="rings (%(default)s)")
-    add("--h", type=numbers, default=default.h, metavar="H,...", help="high watermarks to try (6,7,8,9)")
-    add("--l", type=numbers, default=default.l, metavar="L,...", help="low watermarks to try (1,2,3,4)")
+    add(
+        "--nodes",
+        type=int,
+        default=default.nodes,
+        metavar="N",
+        help="members of a cluster (default: %(default)s)",
+    )
+    add("--k", type=int, default=default.k, metavar="K", help="rings (default: %(default)s)")
+    add(
+        "--h",
+        type=numbers,
+        default=default.h,
+        metavar="H,...",
+        help="high watermarks to try (default: 6,7,8,9)",
+    )
+    add(
+        "--l",
+        type=numbers,
+        default=default.l,
+        metavar="L,...",
+        help="low watermarks to try (default: 1,2,3,4)",
+    )
     add(
         "--failed",
         type=numbers,
         default=default.failed,
         metavar="F,...",
-        help="numbers of members that fail at once (2,4,8,16)",
+        help="numbers of members that fail at once (default: 2,4,8,16)",
     )
     add(
         "--repetitions",
         type=int,
         default=default.repetitions,
         metavar="N",
-        help="clusters to draw for each number of failed members (%(default)s)",
+        help="clusters to draw for each number of failed members (default: %(default)s)",
     )
     add(
         "--published",
@@ -183,15 +201,15 @@ def _spectrum_options(parser: argparse.ArgumentParser) -> None:
         type=numbers,
         default=default.nodes,
         metavar="N,...",
-        help="sizes (50,100,200,500,1000,2000,5000,10000)",
+        help="sizes (default: 50,100,200,500,1000,2000,5000,10000)",
     )
-    add("--k", type=int, default=default.k, metavar="K", help="rings (%(default)s)")
+    add("--k", type=int, default=default.k, metavar="K", help="rings (default: %(default)s)")
     add(
         "--clusters",
         type=int,
         default=default.clusters,
         metavar="N",
-        help="clusters of each size (%(default)s)",
+        help="clusters of each size (default: %(default)s)",
     )
 
 
@@ -219,7 +237,7 @@ def _cost_options(parser: argparse.ArgumentParser) -> None:
         type=numbers,
         default=(10, 20, 50, 200, 1000, 5000),
         metavar="N,...",
-        help="sizes (10,20,50,200,1000,5000)",
+        help="sizes (default: 10,20,50,200,1000,5000)",
     )
 
 
@@ -271,7 +289,7 @@ def _growth_options(parser: argparse.ArgumentParser) -> None:
         type=numbers,
         default=(100, 300, 1000, 3000, 10_000),
         metavar="N,...",
-        help="sizes (100,300,1000,3000,10000)",
+        help="sizes (default: 100,300,1000,3000,10000)",
     )
 
 
@@ -295,34 +313,34 @@ def _growth_table(_: GrowthStudy, rows: list[Bootstrap]) -> str:
 def _load_options(parser: argparse.ArgumentParser) -> None:
     default = LoadStudy()
     add = parser.add_argument
-    add("--nodes", type=numbers, default=default.nodes, metavar="N,...", help="sizes (100,300,1000)")
+    add("--nodes", type=numbers, default=default.nodes, metavar="N,...", help="sizes (default: 100,300,1000)")
     add(
         "--seed-members",
         type=int,
         default=default.seeds,
         metavar="N",
-        help="members that the others join through (1)",
+        help="members that the others join through (default: 1)",
     )
     add(
         "--voters",
         type=numbers,
         default=default.voters,
         metavar="N,...",
-        help="how many members vote, 0 for all (0,5)",
+        help="how many members vote, 0 for all (default: 0,5)",
     )
     add(
         "--per-core",
         type=int,
         default=default.per_core,
         metavar="N",
-        help="members that share a core (%(default)s)",
+        help="members that share a core (default: %(default)s)",
     )
     add(
         "--crashed",
         type=int,
         default=default.crashed,
         metavar="N",
-        help="members that crash at once (%(default)s)",
+        help="members that crash at once (default: %(default)s)",
     )
 
 
@@ -349,7 +367,8 @@ def _load_table(study: LoadStudy, rows: list[Load]) -> str:
         for row in rows
     ]
     return (
-        f"Virtual seconds until all agree, with {study.per_core} members on each core, and -: not in time\n"
+        f"Virtual seconds until all agree, with {study.per_core} members on each core; a dash marks a"
+        " timeout\n"
         + _align(
             ["N", "voters", "bootstrap", f"crash of {study.crashed}", "its CPU ms per member", "sizes"], lines
         )
@@ -407,7 +426,7 @@ COMMANDS = {
         figures.growth,
     ),
     "load": Command(
-        "how long a bootstrap and a crash take on processors such as real ones, by size and number of voters",
+        "how long a bootstrap and a crash take with realistic CPU costs, by size and number of voters",
         _load_options,
         _load_study,
         _load_table,

@@ -65,7 +65,7 @@ def as_text(answer: remote.Answer) -> str:
         if failure["version"] not in explained
     ]
     if not answer["removals"]:
-        lines.append("this agent remembers no removal of it")
+        lines.append("this agent has no record of its removal")
     detector = f"failure detector of this agent: {answer['failure_detector']}; other members may use another"
     return "\n".join([*lines, printable(detector)])
 

@@ -4,7 +4,7 @@ import asyncio
 
 from rapid.errors import StateError
 
-BUSY = "this thread runs an event loop, which the call would block: use rapid.Cluster there"
+BUSY = "this call would block the event loop that runs on this thread; use rapid.Cluster in async code"
 
 
 def require_no_loop() -> None:

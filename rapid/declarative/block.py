@@ -93,7 +93,7 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
         )
         deadline = require_seconds("deadline", deadline)
         if not 0 <= deadline < inf:
-            raise SettingsError("deadline", f"{deadline} s; expected a finite time, at least 0")
+            raise SettingsError("deadline", f"expected a finite duration of at least 0, got {deadline} s")
         self._member = cluster
         self._rules = None if database is None else _create_rules(database, policy, columns or {}, deadline)
         self._planner = Planner(cluster, name, self._rules)
@@ -132,7 +132,7 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
 
     async def __aenter__(self) -> Self:
         if self._supervisor is not None:
-            raise StateError("this block can be entered once; make a new one")
+            raise StateError("this context cannot be entered twice; create a new one")
         async with AsyncExitStack() as stack:
             loops = [self._planner.watch]
             if self._rules is not None:

@@ -28,7 +28,9 @@ class MemberRows:
     def __init__(self, columns: Mapping[str, int | str]) -> None:
         for name, default in columns.items():
             if not isinstance(default, int | str):
-                raise SettingsError("columns", f"{name!r} has {default!r}; give a whole number or a text")
+                raise SettingsError(
+                    "columns", f"expected an integer or a string as the default of {name!r}, got {default!r}"
+                )
         self._defaults = dict(columns)
         self._warned: set[tuple[str, ...]] = set()
 

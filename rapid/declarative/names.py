@@ -100,7 +100,9 @@ class Binder:
 
     def _source(self, table: exp.Expr, query: Query) -> None:
         if not isinstance(table, exp.Table) or not isinstance(table.this, exp.Identifier):
-            self._fail("FROM takes names of tables: write a constraint without CHECK for a subquery", table)
+            self._fail(
+                "FROM accepts only table names: write a constraint without CHECK for a subquery", table
+            )
         if table.args.get("db") is not None:
             self._fail(f"write {table.name!r} without the name of its database", table)
         relation = self._relations.get(table.name.lower())
@@ -121,7 +123,7 @@ class Binder:
         group = select.args.get("group")
         if group is not None:
             if {key for key, value in group.args.items() if value} - {"expressions"}:
-                self._fail("GROUP BY takes expressions only", group)
+                self._fail("GROUP BY accepts only expressions", group)
             self._bind_children(group, query)
             query.group = list(group.expressions)
             for item in query.group:
@@ -248,7 +250,7 @@ class Binder:
                 if (name := scope.sources[alias].column(column.name)) is not None
             ]
             if len(found) > 1:
-                self._fail(f"{column.name!r} is in several tables: write the table before it", column)
+                self._fail(f"{column.name!r} is in several tables: qualify it with the table's name", column)
             if found:
                 return found[0]
             scope = scope.outer

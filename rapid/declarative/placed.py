@@ -81,7 +81,7 @@ class Placed(Generic[Key]):
     def __init__(self, path: str, table: str, *, interval: Duration = 0.02) -> None:
         interval = require_seconds("interval", interval)
         if interval <= 0:
-            raise SettingsError("interval", f"{interval} s; take more than 0")
+            raise SettingsError("interval", f"must be greater than 0, got {interval} s")
         self._location = str(path)
         require_location("path", self._location)
         self._table = table
@@ -126,7 +126,10 @@ class Placed(Generic[Key]):
             return "no leader has written to this database: all members must share one, or use placed_shards"
         ((cluster_id, version, since),) = placed
         if cluster_id != view.cluster_id:
-            return f"the plan belongs to cluster {cluster_id}: call Placement.adopt() once that has stopped"
+            return (
+                f"the plan belongs to cluster {cluster_id}: call Placement.adopt() once that cluster has"
+                " stopped"
+            )
         if version < view.version:
             return f"the newest plan is for view {version}: the leader fails or uses another database"
         if view.version < since:

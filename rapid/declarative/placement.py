@@ -133,7 +133,9 @@ class Placement:
         decided = sorted(table.name for table in self._model._tables.values() if table.decisions)
         with keep_block_open(token) as is_open:
             if not is_open:
-                raise Superseded(f"the singleton that had the token of view {token.version} has ended")
+                raise Superseded(
+                    f"the token of view {token.version} is no longer valid, because its singleton has ended"
+                )
             with self._db.writing(["placed", *decided], self._deadline):
                 require_format(self._db)
                 yield self._db
@@ -148,11 +150,14 @@ class Placement:
         ((cluster_id, version, term),) = self._db.execute("SELECT cluster_id, version, term FROM placed")
         if cluster_id != token.cluster_id:
             raise Superseded(
-                f"the placement belongs to cluster {cluster_id}, and the token to {token.cluster_id}: "
-                "call adopt() once the old cluster has stopped for good"
+                f"the placement belongs to cluster {cluster_id}, and the token to {token.cluster_id}: call"
+                " adopt() once the old cluster has stopped permanently"
             )
         if term > token.version:
-            raise Superseded(f"a leader of view {term} has written; this leader is of view {token.version}")
+            raise Superseded(
+                f"a newer leader, of view {term}, has written to the database; this leader is of view"
+                f" {token.version}"
+            )
         self._db.execute("UPDATE placed SET term = ?", (token.version,))
         return bool(version < view.version)
 

@@ -174,7 +174,7 @@ class Planner:
             return refusal
         if not view.offering("singleton", self.solver_name).members:
             return "no member has a database: pass database and policy to placed_shards on at least one"
-        return "the leader is solving" if hosts else "no member takes shards: pass run or handle"
+        return "the leader is solving" if hosts else "no member accepts shards: pass run or handle"
 
     async def watch(self) -> None:
         """Warn of each problem that lasts. Ends when the member is closed."""

@@ -42,8 +42,8 @@ def encode_plan(owners: Owners) -> bytes:
     data = _encode([list(members), list(owners), [members[member] for member in owners.values()]])
     if len(data) > VALUE_LIMIT:
         raise DataError(
-            f"the plan of {len(owners)} shards takes {len(data)} bytes, and the limit is {VALUE_LIMIT}: "
-            "use fewer shards or shorter names"
+            f"the plan of {len(owners)} shards needs {len(data)} bytes, and the limit is {VALUE_LIMIT}: use"
+            " fewer shards or shorter names"
         )
     return data
 

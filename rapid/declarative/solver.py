@@ -79,7 +79,7 @@ class _Process:
             except TimeoutError:
                 return False
             except EOFError:
-                answer = "it ended at once"
+                answer = "it exited immediately"
             if answer != "ready":
                 self.kill()
                 raise StateError(f"cannot start the solver process with {sys.executable!r}: {answer}")

@@ -82,8 +82,8 @@ def _find_values(db: Database, table: Table, column: str) -> tuple[str, str]:
     keys = [key for key in table.foreign_keys if key.column.lower() == column.lower()]
     if len(keys) != 1:
         raise DataError(
-            f"{name} has no foreign key of its own: declare it as "
-            "REFERENCES table (column), which are the values to choose from"
+            f"{name} has no foreign key of its own: declare it as REFERENCES table (column), which defines"
+            " the values to choose from"
         )
     if column in table.key:
         raise DataError(f"{name} is decided, so it cannot be in the primary key, which identifies a row")

@@ -86,7 +86,7 @@ class Values:
             # a float this large has no fraction, and sums of integers stay exact
             constant = value if abs(value) < LARGEST else int(value)
             return Number(Linear(constant=constant), is_real=isinstance(value, float))
-        raise DataError(f"{self._constraint}: {value!r} is not a number that can be calculated with")
+        raise DataError(f"{self._constraint}: {value!r} is not a number that the solver can use")
 
     def whole(self, number: Number) -> Linear:
         """Return the linear expression of a number. Raises :class:`DataError` for a fraction."""

@@ -134,12 +134,16 @@ class PhiAccrualDetector:
         for field in ("threshold", "min_std", "acceptable_pause"):
             require_number(field, getattr(self, field))
         if not 0 < self.threshold <= 300:
-            raise SettingsError("threshold", f"phi {self.threshold}; take more than 0 and at most 300")
+            raise SettingsError("threshold", f"must be greater than 0 and at most 300, got {self.threshold}")
         require_whole("window", self.window, 1, 10_000)
         if not 0 < self.min_std <= 100:
-            raise SettingsError("min_std", f"{self.min_std} intervals; take more than 0 and at most 100")
+            raise SettingsError(
+                "min_std", f"must be greater than 0 and at most 100, got {self.min_std} intervals"
+            )
         if not 0 <= self.acceptable_pause <= 1000:
-            raise SettingsError("acceptable_pause", f"{self.acceptable_pause} intervals; take 0 to 1000")
+            raise SettingsError(
+                "acceptable_pause", f"must be between 0 and 1000, got {self.acceptable_pause} intervals"
+            )
 
     def __call__(self) -> FailureDetector:
         return _PhiAccrualState(self)

@@ -96,7 +96,7 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
         )
         if not isinstance(channel_capacity or {}, Mapping):
             raise SettingsError(
-                "channel_capacity", f"{channel_capacity!r}; give a dict of patterns and capacities"
+                "channel_capacity", f"expected a dict of patterns and capacities, got {channel_capacity!r}"
             )
         for pattern, most in (channel_capacity or {}).items():
             require_whole(f"channel_capacity[{pattern!r}]", most, 0)
@@ -127,7 +127,7 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
         self._require_specific(channel)
         if not self._is_here(channel):
             raise NotImplementedError(
-                f"{channel!r} belongs to another process, and only that can receive on it"
+                f"{channel!r} belongs to another process, and only that process can receive on it"
             )
         message = await self._queues.get(channel)
         return {"type": MISSED} if message == GAP else msgpack.unpackb(message, strict_map_key=False)
@@ -228,7 +228,7 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
 
 def _require_positive(field: str, duration: Duration) -> float:
     if not (seconds := require_seconds(field, duration)) > 0:
-        raise SettingsError(field, f"{seconds} s; take more than 0")
+        raise SettingsError(field, f"must be greater than 0, got {seconds} s")
     return seconds
 
 

@@ -119,7 +119,8 @@ def get_cluster(connection: HTTPConnection, *, _injected: _Injected = False) -> 
     cluster = getattr(connection.state, KEY, None)
     if not isinstance(cluster, Cluster):
         raise StateError(
-            "this application has no cluster: make it with lifespan=rapid.integrations.fastapi.lifespan(...)"
+            "this application has no cluster: create it with"
+            " lifespan=rapid.integrations.fastapi.lifespan(...)"
         )
     return _deliver(cluster, _injected)
 

@@ -176,11 +176,11 @@ class FollowingChannel(_ChannelMethods):
     ) -> None:
         grace = require_seconds("grace", grace)
         if not grace >= 0:
-            raise SettingsError("grace", f"{grace} s; take 0 or more")
+            raise SettingsError("grace", f"must be at least 0, got {grace} s")
         if where is not None:
-            require_callable("where", where, "a function of a member")
+            require_callable("where", where, "a function that takes a member")
             if inspect.iscoroutinefunction(where):
-                raise SettingsError("where", f"{where!r} is async; give a plain function of a member")
+                raise SettingsError("where", f"{where!r} is async; give a plain function that takes a member")
         self._where = where
         self._interceptors = _require_interceptors(interceptors or ())
         self._cluster = cluster
@@ -202,7 +202,7 @@ class FollowingChannel(_ChannelMethods):
     async def __aenter__(self) -> Self:
         """Follow the cluster. Raises StateError when it has not started, or when this was entered before."""
         if self._unsubscribe is not None:
-            raise StateError("a FollowingChannel is entered once; make a new one")
+            raise StateError("a FollowingChannel cannot be entered twice; create a new one")
         self._providers = self._follow(self._cluster.view)
         # channels to removed members must close even when there are no calls
         self._unsubscribe = self._cluster.subscribe(self._on_change)
@@ -273,7 +273,7 @@ class FollowingChannel(_ChannelMethods):
     def _current(self) -> _Providers:
         """Return the members of the newest view that provide the service."""
         if self._providers is None:
-            raise StateError("a FollowingChannel is used in its block: async with FollowingChannel(...)")
+            raise StateError("the channel is not open; use it inside `async with FollowingChannel(...)`")
         view = self._cluster.view
         if view is not self._providers.view:
             self._providers = self._follow(view)

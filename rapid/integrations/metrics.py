@@ -165,10 +165,10 @@ METRICS = (
         "1 while exclusive work or locks cannot be served here, despite a quorum",
         lambda status: status.work_blocked,
     ),
-    _of_work("items", "{item}", "Items of a block in the whole cluster"),
+    _of_work("items", "{item}", "Items of this work in the whole cluster"),
     _of_work("owned", "{item}", "Items that the view assigns to this member"),
     _of_work("running", "{item}", "Items that run on this member"),
     _of_work("unassigned", "{item}", "Items without a worker"),
     _of_work("failing", "{item}", "Items whose function has just failed on this member"),
-    _of_work("hung", "1", "1 while the event loop of a block or the job of a schedule hangs"),
+    _of_work("hung", "1", "1 while the event loop of exclusive work or the job of a schedule hangs"),
 )

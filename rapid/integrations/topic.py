@@ -195,20 +195,24 @@ def _cluster_finder(
         )
     if cluster is not None:
         if directory is not None or options:
-            raise SettingsError("cluster", "it excludes a directory and options; give those to the Cluster")
+            raise SettingsError(
+                "cluster", "cannot be combined with a directory or options; pass those to the Cluster"
+            )
         if isinstance(cluster, rapid.Cluster | blocking.Cluster):
             return lambda: cluster
         if not callable(cluster) or inspect.iscoroutinefunction(cluster):
             raise SettingsError(
-                "cluster", f"{cluster!r}; give a rapid.Cluster, or a plain function that returns one"
+                "cluster", f"expected a rapid.Cluster, or a plain function that returns one, got {cluster!r}"
             )
         return cluster
     if (directory is None) == ("seeds" not in options):
         raise SettingsError(
-            "directory", "give one of a directory for the workers of this host, seeds or cluster"
+            "directory", "give exactly one of: a directory (for the workers of one host), seeds, or cluster"
         )
     if isinstance(directory, str) and "://" in directory:
-        raise SettingsError("directory", "it is a URL, and there is no broker; give a path such as /run/chat")
+        raise SettingsError(
+            "directory", "got a URL, but this adapter uses no broker; give a path such as /run/chat"
+        )
     options = {"listen": "127.0.0.1:0", **options}
     if "tls" not in options:
         options["tls"] = rapid.TLS.from_environment(required=False)

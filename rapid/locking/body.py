@@ -76,7 +76,8 @@ class Body:
                 WARNING,
                 "a lock outlives the task that took it, so no loss will cancel its body",
                 item=self._claim.name,
-                remedy="enter hold() in the task that works, with its timeout=, or call held.check()",
+                remedy="enter hold() in the task that does the work, using its timeout= argument, or"
+                " call held.check()",
             )
 
     # for the guard

@@ -162,7 +162,7 @@ class Claims:
         """Surround the body of a claim whose wait is over, or raise its refusal."""
         if claim.verdict is None:
             cause = "it is held, or no grantor is ready" if claim.waits else "no grantor is ready"
-            problem = f"no grant of the lock {claim.name!r} within {claim.timeout:g} s"
+            problem = f"the lock {claim.name!r} was not granted within {claim.timeout:g} s"
             raise WaitTimeout(self._services.explain(problem, cause))
         if not isinstance(held := claim.verdict, HeldLock):
             if not (optional and isinstance(held, WaitTimeout)):

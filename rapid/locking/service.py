@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 NAME_LIMIT = 255
 ANSWER_LEASES = 5
 """Leases for which a request that waits for no holder waits for the grantor. A failover takes fewer."""
-_ENDED = "the block of locks has ended"
+_ENDED = "the rapid.locks context has ended"
 
 
 class Service(LockBlock):
@@ -58,7 +58,7 @@ class Service(LockBlock):
     def entering(self) -> Iterator[Future[None]]:
         """Begin to run, and surround the wait for the future, which is done when the block takes claims."""
         if self._is_entered:
-            raise StateError("this block can be entered once; make a new one")
+            raise StateError("this context cannot be entered twice; create a new one")
         self.services.require_member()
         environment = self.services.environment
         self._context = Context()  # without the lease of the code that enters the block
@@ -80,7 +80,7 @@ class Service(LockBlock):
         require_whole("limit", limit, 1, 2**31)
         self.services.require_same_process()
         if not self._started.done():
-            raise StateError("the block of locks is not entered yet")
+            raise StateError("the rapid.locks context is not entered yet")
         longest = seconds if seconds > 0 else ANSWER_LEASES * self.services.settings.lease
         return Claim(_check_name(name, NAME_LIMIT), limit, seconds > 0, longest, notify)
 
@@ -176,7 +176,10 @@ class Service(LockBlock):
             try:
                 stack.callback(services.calls.serve(views.name, claims.answer))
             except StateError:
-                raise StateError(f"this member is already in locks {self._name!r}; share them") from None
+                raise StateError(
+                    f"this member is already in a rapid.locks context named {self._name!r}; share that"
+                    " context"
+                ) from None
             stack.callback(serve_lock_survey(services.calls, self))
             client.register(self)
             stack.callback(client.unregister, self)
@@ -199,7 +202,7 @@ class Service(LockBlock):
                     if not claims.list_held():
                         offer.withdraw()
             except Exception as error:
-                claims.stop(f"the block of locks has failed: {error}")
+                claims.stop(f"the rapid.locks context has failed: {error}")
                 raise
             finally:
                 await claims.close()
@@ -222,4 +225,7 @@ def _check_name(name: object, limit: int) -> str:
     with suppress(UnicodeEncodeError):
         if isinstance(name, str) and len(name) <= limit and len(name.encode()) <= limit:
             return name
-    raise SettingsError("name", f"{name!r:.80}; take text of at most {limit} bytes in UTF-8, such as a hash")
+    raise SettingsError(
+        "name",
+        f"expected a string of at most {limit} bytes in UTF-8, got {name!r:.80}; use a hash of a longer name",
+    )

@@ -60,14 +60,16 @@ def require_name(field: str, name: object, prefix: str = "") -> None:
     """Raise :class:`SettingsError` unless a block can have this name after the prefix."""
     limit = NAME_LIMIT - len(prefix)
     if not isinstance(name, str) or not name.isprintable() or len(name.encode()) > limit:
-        raise SettingsError(field, f"{name!r:.80}; take printable text of at most {limit} bytes")
+        raise SettingsError(field, f"expected a printable string of at most {limit} bytes, got {name!r:.80}")
 
 
 def require_function(field: str, function: object, instead: str) -> None:
     """Raise :class:`SettingsError` unless a call of the function runs its body."""
     require_callable(field, function, instead)
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise SettingsError(field, f"{function!r} yields, so a call would not run it; give {instead}")
+        raise SettingsError(
+            field, f"{function!r} is a generator function, so calling it would not run it; expected {instead}"
+        )
 
 
 class messages:  # noqa: N801 - it reads like a function: async with rapid.messages(...)
@@ -117,7 +119,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             raise SettingsError("cluster", f"expected a rapid.Cluster, not {cluster!r}; {advice}")
         require_name("name", name)
         if handle is not None:
-            require_function("handle", handle, "a function of a sender and a payload")
+            require_function("handle", handle, "a function that takes a sender and a payload")
         if missed is not None:
             require_function("missed", missed, "a function without arguments")
         require_whole("queue_limit", queue_limit, 1)
@@ -137,7 +139,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     async def __aenter__(self) -> Self:
         if self._entered:
-            raise StateError("this block can be entered once; make a new one")
+            raise StateError("this context cannot be entered twice; create a new one")
         services, service = self._services, f"publish:{self._name}"
         services.require_member()
         self._loop, self._context = asyncio.get_running_loop(), copy_context()
@@ -308,7 +310,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     def _require_open(self) -> None:
         self._services.require_same_process()
         if not self._open:
-            raise StateError(f"{self!r} can be used only within its block")
+            raise StateError(f"{self!r} can be used only inside its context")
 
     def _require_running(self) -> None:
         self._require_open()

@@ -97,7 +97,9 @@ class Inbox:
     def remove(self, gone: Removal) -> None:
         """Report a member that is gone, unless it has accounted for all its messages."""
         if not self._find(gone.member).is_final:
-            self.suspect(gone.member, "has left without a farewell" if gone.left else "has failed")
+            self.suspect(
+                gone.member, "has left without confirming its last message" if gone.left else "has failed"
+            )
 
     def suspect(self, sender: Member, reason: str) -> None:
         """Report that messages of one sender may be lost."""

@@ -68,7 +68,9 @@ class Ledger:
             if (last := self._accounts.get(service)) is None:
                 account = Account(environment().random.getrandbits(64), Backlog(queue_limit))
             elif last.is_open:
-                raise StateError("this member is already in a block of messages of this name; share that one")
+                raise StateError(
+                    "this member is already in a rapid.messages context with this name; share that context"
+                )
             else:
                 account = Account(last.origin, Backlog(queue_limit, last.backlog.end))
                 account.uninformed = last.uninformed

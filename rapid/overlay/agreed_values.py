@@ -103,7 +103,7 @@ class AgreedValues:
         if write.revision != (0 if old is None else old.revision) + 1:
             return f"revision {write.revision} of {write.name!r} does not follow the present one"
         if write.deletes and (old is None or write.data):
-            return f"the deletion of {write.name!r} needs a value, and carries no data"
+            return f"cannot delete {write.name!r}: the value must exist, and a deletion must carry no data"
         if not 0 < len(write.name.encode()) <= NAME_LIMIT:
             return f"the name {write.name[:40]!r} must have 1 to {NAME_LIMIT} bytes"
         if len(write.data) > VALUE_LIMIT:

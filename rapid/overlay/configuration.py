@@ -141,7 +141,7 @@ class Configuration:
     def flaw(self) -> str | None:
         """Why no cluster can have this configuration; None when one can."""
         if len({seat.endpoint for seat in self.seats if seat.endpoint not in self}) < len(self.seats):
-            return "a seat shares its address"
+            return "a stopped voter's seat has the same address as another entry"
         return None if self.voter_count else "none of its members votes"
 
     @property
@@ -399,9 +399,9 @@ class Configuration:
             return None
         # a member of an older version would ignore the values, and compute another digest
         if self.level < LEVEL_0_2 or any(level_of(member) < LEVEL_0_2 for member in cut.joined):
-            return "a member would not know agreed values"
+            return "a member's release does not support agreed values"
         if not self._deletes_values and any(write.deletes for write in cut.writes):
-            return "a member would keep a deleted value"
+            return "a member's release cannot delete agreed values"
         return None if self.values.select(cut.writes) == cut.writes else "a write does not apply"
 
     def problem_of_voters(self, cut: Cut) -> str | None:

@@ -65,7 +65,7 @@ def expansion(configuration: Configuration, low: int) -> Expansion:
     Raises :class:`RapidError` for fewer members, and when networkx or scipy is not installed.
     """
     if configuration.size < 2:
-        raise RapidError("an observer graph takes at least two members")
+        raise RapidError("an observer graph needs at least two members")
     second = _second_eigenvalue(observer_graph(configuration))
     ratio = second / (2 * configuration.k)
     return Expansion(second, ratio, min(1.0, max(0.0, 1 - low / configuration.k - ratio)))

@@ -22,8 +22,8 @@ def level_conflict(mine: Configuration, joiner: Member) -> str | None:
         )
     if joiner.node_id.level < LEVEL_0_3 and mine.has_packed_offers:
         return (
-            f"it speaks level {joiner.node_id.level} of the protocol, and this cluster has members with "
-            f"very many blocks, which needs level {LEVEL_0_3}; install a newer version there"
+            f"it speaks level {joiner.node_id.level} of the protocol, and this cluster has members with very"
+            f" many open contexts, which needs level {LEVEL_0_3}; install a newer version there"
         )
     if not joiner.votes and mine.level < LEVEL_0_1:
         return (

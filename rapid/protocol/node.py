@@ -189,8 +189,8 @@ class Node:
         stored_k = k if state.configuration is None else state.configuration.k
         if state.member.endpoint != me or stored_k != k:
             raise StateError(
-                f"the state is of {state.member.endpoint} with {stored_k} rings, and this is "
-                f"{me} with {k}; give each member its own state"
+                f"the stored state belongs to {state.member.endpoint} with {stored_k} rings, but this member"
+                f" is {me} with {k}; give each member its own state"
             )
         restore(self._parts, state, now)
         settle(self._parts, now)
@@ -315,7 +315,7 @@ class Node:
         self._advance(now)
         state, me = self._parts.state, self._context.me
         if not isinstance(state, Membership) or me not in (mine := state.configuration):
-            raise StateError(f"{me} is not a member of a cluster: release the seat at a voter that is")
+            raise StateError(f"{me} is not a member of a cluster: release the seat at a running voter")
         seats = [seat for seat in mine.seats if seat.endpoint == endpoint]
         if not seats:
             known = ", ".join(str(seat.endpoint) for seat in mine.seats) or "none"
@@ -377,7 +377,9 @@ class Node:
         self._advance(now)
         context, state, mine = self._context, self._parts.state, self._context.configuration
         if not isinstance(state, Membership | Rejoining) or state.leave is not None or mine is None:
-            reason = f"{context.me} is not a member of a cluster: there is nothing to go on with"
+            reason = (
+                f"{context.me} is not a member of a cluster, so it has no view from which to form a new one"
+            )
             context.outbox.notify(ForceNewClusterRejected(reason))
         elif state.forcing is None or state.forcing.follow_up:
             peers = None
@@ -480,5 +482,5 @@ class Node:
 
     def _require_new(self, now: float) -> None:
         if not isinstance(self._parts.state, New):
-            raise StateError(f"{self._context.me} has started already: make a new node for a new life")
+            raise StateError(f"{self._context.me} has started already: create a new Node to start again")
         self._context.now = now

@@ -48,7 +48,7 @@ async def detect_address(
 
 async def _detect_without_seeds(bound: Endpoint) -> tuple[str, str]:
     if not is_wildcard(bound.host):
-        return bound.host, "the member listens only there"
+        return bound.host, "the only address that the member listens on"
     name = socket.gethostname()
     hosts = [host for host in await _resolve(name) if _source_for(host) == host and not _is_loopback(host)]
     hosts = [host for host in hosts if (":" in host) == (":" in bound.host)] or hosts
@@ -96,7 +96,7 @@ async def _choose(bound: Endpoint, seeds: list[Endpoint]) -> tuple[str, str] | N
                 raise _refusal(
                     f"the seed {seed} cannot reach the loopback address {bound}", "listen on 0.0.0.0 or [::]"
                 )
-            return bound.host, "the member listens only there"
+            return bound.host, "the only address that the member listens on"
     return None
 
 

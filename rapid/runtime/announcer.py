@@ -132,8 +132,9 @@ class Announcer:
             return marked | {OFFERS: self._plain}
         if self._level < LEVEL_0_3:
             raise MetadataError(
-                f"{len(self._announced)} blocks take {len(self._plain)} bytes, and the metadata leave "
-                f"{max(0, room)}; upgrade all members to 0.3.0, which has room for more"
+                f"announcing {len(self._announced)} contexts needs {len(self._plain)} bytes, but the"
+                f" metadata leave only {max(0, room)}; upgrade all members to 0.3.0 or later, which has room"
+                " for more"
             )
         self._packed = self._packed or pack_offers(self._list_standing())
         return marked | {PACKED_OFFERS: self._packed}

@@ -36,7 +36,7 @@ WITNESS_REMEDY = (
     "this member continues by itself once the witness has not listed the missing voters for {wait:g} s; "
     "if they stay listed, repair the network or have the platform remove them"
 )
-SECOND_CLUSTER = "two clusters were founded apart: with different seeds, or while the seeds were cut off"
+SECOND_CLUSTER = "two clusters were founded separately: with different seeds, or while the seeds were cut off"
 CLUSTERS_REMEDY = "give all members the same seeds and cluster_name, and restart those of the wrong cluster"
 WITNESSED_CLUSTER = "a second cluster was founded, which is normal while members recover with a witness"
 WITNESSED_CLUSTER_REMEDY = (
@@ -131,7 +131,7 @@ class Lifecycle:
             "only some members have a health check",
             local=self._local,
             differing=_named(observers),
-            reason=f"this member has {'one' if has_one else 'none'}, unlike these observers",
+            reason=f"this member has {'a' if has_one else 'no'} health_check, unlike these observers",
             consequence="an unhealthy member may stay in the view",
             remedy="give health_check to all members, also those without a vote, or use self_check",
         )
@@ -194,7 +194,7 @@ class Lifecycle:
             local=self._local,
             peer=str(peer),
             reason=reason,
-            consequence="the two cannot be in one cluster, and each may run the same exclusive work",
+            consequence="the two members cannot be in one cluster, and each may run the same exclusive work",
         )
 
     def work_blocked(self, reason: str | None, *, is_expected: bool = False) -> None:

@@ -215,7 +215,7 @@ class Feed:
             async for change in changes:
                 if isinstance(change, ViewChange | ViewGap) and predicate(change.view):
                     return change.view
-        raise StateError("the member was closed before such a view came")
+        raise StateError("the member was closed before a matching view arrived")
 
     # the lock must be held for the remaining methods
 

@@ -55,7 +55,7 @@ def unlock_file(descriptor: int | None) -> None:
 def open_folder(path: Path) -> int:
     """Return a descriptor for :func:`share_byte`, which :func:`unlock_file` closes. Raises OSError."""
     if sys.platform != "linux":
-        raise OSError(errno.ENOTSUP, "this system has no locks of open file descriptions")
+        raise OSError(errno.ENOTSUP, "this system does not support open file description (OFD) locks")
     _held.add(descriptor := os.open(path, os.O_RDONLY | os.O_DIRECTORY))
     return descriptor
 

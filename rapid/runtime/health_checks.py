@@ -110,7 +110,7 @@ class HealthChecks:
                 self._warn(member, "health_checks_raised", repr(error), error)
             return False
         if not isinstance(answer, bool):
-            self._warn(member, "health_checks_raised", f"it returned {answer!r} and not a bool")
+            self._warn(member, "health_checks_raised", f"it returned {answer!r} instead of a bool")
             return False
         self._stats["health_checks_passed" if answer else "health_checks_failed"] += 1
         return answer

@@ -117,8 +117,8 @@ class Lifetime:
             return
         if self._services.is_mine:
             warnings.warn(
-                f"{self._run} goes on though its Cluster is gone, until the process ends: use "
-                "`async with`, or await leave()",
+                f"{self._run} keeps running until the process exits, although its Cluster was"
+                " garbage-collected: use `async with`, or await leave()",
                 ResourceWarning,
                 source=self,
                 stacklevel=2,
@@ -133,7 +133,8 @@ class Lifetime:
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
-            f"{self!r} cannot be pickled or copied: a member is one process; make a Cluster in each process"
+            f"{self!r} cannot be pickled or copied: a member belongs to one process; create a Cluster in"
+            " each process"
         )
 
     async def bind(self) -> Endpoint:
@@ -156,8 +157,8 @@ class Lifetime:
         except TimeoutError as error:
             await self.close()
             raise BindError(
-                f"cannot listen on {self._listen}: not done within {BIND_TIMEOUT} s; its name does not "
-                "resolve, or something blocks the library's thread"
+                f"cannot listen on {self._listen}: timed out after {BIND_TIMEOUT} s; its name does not"
+                " resolve, or something blocks the library's thread"
             ) from error
         except BaseException:
             await self.close()

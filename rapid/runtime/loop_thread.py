@@ -69,7 +69,7 @@ class LoopThread:
                 try:
                     thread.start()
                 except RuntimeError as error:
-                    why = f"the library's thread cannot be started: {error}; the process has too many"
+                    why = f"the library's thread cannot be started: {error}; the process has too many threads"
                     raise StateError(why) from error
                 self._thread = thread
             self._users.append(lost)
@@ -145,8 +145,8 @@ def _require_threads() -> None:
     else:
         return
     raise StateError(
-        f"{patch}() has replaced the threads of this process, and the library needs one: "
-        f"call {patch}(thread=False), or have `rapid agent` be the member, in a process of its own"
+        f"{patch}() has replaced the threads of this process, and the library needs a real thread: call"
+        f" {patch}(thread=False), or run `rapid agent` as a separate process"
     )
 
 
@@ -172,7 +172,8 @@ def loop_thread() -> LoopThread:
     made_by, found = _loop_thread
     if made_by != os.getpid():
         raise StateError(
-            f"process {os.getpid()} was forked from {made_by} after a member had been started there, and "
-            "gRPC cannot be used then: start members after the fork, or processes by spawn or forkserver"
+            f"process {os.getpid()} was forked from {made_by} after a member had been started there, and"
+            " gRPC does not support that: start members after the fork, or create processes by spawn or"
+            " forkserver"
         )
     return found

@@ -47,17 +47,17 @@ class Options(NodeOptions):
     def __post_init__(self) -> None:
         if not isinstance(self.settings, Settings):
             raise SettingsError(
-                "settings", f"{self.settings!r} is not a Settings; give one, such as Settings.lan(k=8)"
+                "settings", f"expected a Settings, such as Settings.lan(k=8), got {self.settings!r}"
             )
         if self.health_check is not None:
-            require_callable("health_check", self.health_check, "an async function of a member")
+            require_callable("health_check", self.health_check, "an async function that takes a member")
         if self.self_check is not None:
             require_room(self.metadata)
         if self.tls is not None and not hasattr(self.tls, "certificate"):
             shown = "a secret or a path" if isinstance(self.tls, str | bytes) else repr(self.tls)
-            raise SettingsError("tls", f"{shown} is not a TLS; give one, such as TLS.from_secret(secret)")
+            raise SettingsError("tls", f"expected a TLS, such as TLS.from_secret(secret), got {shown}")
         if self.state is not None and not (self.state and isinstance(self.state, str | os.PathLike)):
-            raise SettingsError("state", f"{self.state!r} is not a path; give that of a file")
+            raise SettingsError("state", f"expected the path of a file, got {self.state!r}")
         require_bool("votes", self.votes)
         require_bool("leave_at_sigterm", self.leave_at_sigterm)
         require_flag("rejoin", self.rejoin)
@@ -84,8 +84,8 @@ class Options(NodeOptions):
             if given is not None:
                 raise SettingsError(
                     name,
-                    f"it binds this member to one cluster, and a witness replaces a cluster that has lost "
-                    f"its voters; omit {name}, or give the seeds without discovery.witness()",
+                    "this option binds the member to one cluster, but a witness replaces a cluster that has"
+                    f" lost its voters; omit {name}, or give the seeds without discovery.witness()",
                 )
 
     def _require_no_others(self) -> None:
@@ -122,12 +122,12 @@ def detector_factory(given: AnyFailureDetector) -> FailureDetectorFactory:
     # the library's own classes return a factory when they are called with their arguments, all optional
     if callable(made) and isinstance(_call(made), FailureDetector):
         return made
-    raise _not_a_detector(f"{given!r} makes {made!r}, which has no record() and faulty")
+    raise _not_a_detector(f"{given!r} returned {made!r}, which lacks record() or faulty")
 
 
 def _call(make: object) -> object:
     if not callable(make):
-        raise _not_a_detector(f"{make!r} cannot be called to make one for each member")
+        raise _not_a_detector(f"{make!r} cannot be called to create a detector for each member")
     try:
         return make()
     except SettingsError:

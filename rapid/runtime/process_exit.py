@@ -62,8 +62,8 @@ def retire_all() -> None:
     flush()
     for member in members:
         warnings.warn(
-            f"{member} was not closed before the process ended, so that was done at exit: use `async with`, "
-            "`with`, or call leave()",
+            f"{member} was not closed before the process ended, so it was closed at exit: use `async with`,"
+            " `with`, or call leave()",
             ResourceWarning,
             stacklevel=2,
         )

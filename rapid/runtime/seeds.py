@@ -91,7 +91,9 @@ def lookup_timeout(settings: Settings) -> float:
 def as_seeds(values: Iterable[str | Endpoint]) -> tuple[Endpoint, ...]:
     """Parse seeds. Raises :class:`EndpointError` for an address that cannot be dialled."""
     if isinstance(values, str | Endpoint):
-        raise EndpointError(f"invalid seeds {str(values)!r}: expected several, such as a list of this one")
+        raise EndpointError(
+            f"invalid seeds {str(values)!r}: expected a list of addresses, even for a single seed"
+        )
     if not isinstance(values, Iterable):
         raise EndpointError(
             f"invalid seeds {values!r}: expected a list of HOST:PORT, or an async function that returns one"

@@ -111,12 +111,12 @@ def require_room(metadata: Mapping[str, str]) -> None:
         len(key.encode()) + len(value.encode()) for key, value in with_sickness(metadata, None).items()
     )
     if size > (limit := METADATA_LIMIT - ROOM):
-        raise MetadataError(f"the metadata take {size} bytes; with a self_check, take at most {limit}")
+        raise MetadataError(f"the metadata have {size} bytes, but with a self_check the limit is {limit}")
 
 
 def _require_positive(field: str, value: Duration) -> float:
     if not 0 < (seconds := require_seconds(field, value)) < inf:
-        raise SettingsError(field, f"{value!r}; take a finite duration above 0")
+        raise SettingsError(field, f"expected a finite duration above 0, got {value!r}")
     return seconds
 
 
@@ -127,5 +127,8 @@ def _require_no_arguments(function: CheckFunction) -> None:
     except ValueError:
         return  # some built-in functions have no signature
     except TypeError as error:
-        problem = f"{function!r} is called without arguments ({error}); health_check is the one with a member"
+        problem = (
+            f"{function!r} must be callable without arguments ({error}); to check other members, use"
+            " health_check"
+        )
         raise SettingsError("self_check", problem) from None

@@ -21,8 +21,8 @@ try:
     import sqlite3
 except ModuleNotFoundError as missing:
     raise StateFileError(
-        "state: this Python was built without the module sqlite3; build it again with the development files "
-        "of SQLite (libsqlite3-dev, sqlite-devel), or take another one"
+        "state: this Python was built without the module sqlite3; build it again with the development files"
+        " of SQLite (libsqlite3-dev, sqlite-devel), or use another Python"
     ) from missing
 
 APPLICATION_ID = int.from_bytes(b"rapd")
@@ -36,9 +36,9 @@ _AGREEMENT, _CONFIGURATION = "agreement", "configuration"
 _TABLE = "CREATE TABLE record (name TEXT PRIMARY KEY, content BLOB NOT NULL, checksum BLOB NOT NULL)"
 
 _DAMAGED = "its content is damaged"
-_OTHER_PROCESS = "another process uses it: end that one, or give each member a file of its own"
+_OTHER_PROCESS = "another process uses it: stop that process, or give each member a file of its own"
 _NO_ACCESS = "give a file in an existing folder, and let this process write to both"
-_NEW_MEMBER = "move it away, and this process joins as a new member"
+_NEW_MEMBER = "move the file away to join as a new member"
 _REMEDIES = {
     sqlite3.SQLITE_BUSY: _OTHER_PROCESS,
     sqlite3.SQLITE_LOCKED: _OTHER_PROCESS,
@@ -129,7 +129,10 @@ class StateFile:
                 f"a member of cluster {state.configuration.cluster_id}, and this one joins {cluster_id}"
             )
         if mismatch is not None:
-            raise self._error(f"it is that of {mismatch}", "give another file, or what the member had before")
+            raise self._error(
+                f"it belongs to {mismatch}",
+                "use another file, or restore the member's previous configuration",
+            )
         self._saved = state.configuration, state.predecessors
         return state
 

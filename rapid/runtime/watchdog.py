@@ -303,7 +303,10 @@ class Watchdog:
                 return f"no member gets a lock: this new grantor must first reach {causes.list_some(unheard)}"
             if view is not None and now - max(since, block.polled_at) > limit:
                 grantor = find_grantor(view, block.name) or "which is not chosen yet"
-                return f"no lock is granted here: the grantor, {grantor}, has not called for over {limit:g} s"
+                return (
+                    f"no lock is granted here: the grantor, {grantor}, has not contacted this member for"
+                    f" over {limit:g} s"
+                )
         return None
 
     def _explain_lost_quorum(self) -> str:

@@ -104,7 +104,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         handoff_timeout: Duration = 10.0,
         cancel_tasks: bool = False,
     ) -> None:
-        require_callable("job", job, "an async function of a tick and a fencing token")
+        require_callable("job", job, "an async function that takes a tick and a fencing token")
         require_bool("at_least_once", at_least_once)
         self._max_lateness = round(read_duration("max_lateness", max_lateness) * SECOND)
         self._cluster = cluster

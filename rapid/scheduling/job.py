@@ -130,7 +130,7 @@ class ScheduledJob:
             self._count("ticks_timed_out")
 
     def _report_timeout(self, tick: int, cancellation: BaseException) -> None:
-        error = TimeoutError(f"the job has run for its timeout of {self._timeout:g} s")
+        error = TimeoutError(f"the job exceeded its timeout of {self._timeout:g} s")
         error.__cause__ = cancellation  # its traceback shows where the job waited
         self._report_failure(tick, error)
 

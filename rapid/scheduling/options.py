@@ -24,7 +24,7 @@ def read_duration(field: str, value: Duration) -> float:
     seconds = to_seconds(field, value)
     require_number(field, seconds)
     if not 0 < seconds <= YEAR:
-        raise SettingsError(field, f"{seconds} s; take more than 0 and at most a year")
+        raise SettingsError(field, f"must be greater than 0 and at most a year, got {seconds} s")
     return seconds
 
 
@@ -38,7 +38,9 @@ def create_ticks(
         if (named := read_cron(cron)[1]) is not None:
             given, zone = describe_zone(zone), load_zone(named)
             if given not in ("UTC", describe_zone(zone)):
-                raise SettingsError("timezone", f"{given}, but cron names the time zone {named}; give one")
+                raise SettingsError(
+                    "timezone", f"got {given}, but cron names the time zone {named}; give only one of them"
+                )
         ticks = CronTicks(cron, zone)
         if (problem := find_long_step(cron)) is not None:
             _warn(name, problem, "for a period use every=")
@@ -51,7 +53,9 @@ def create_ticks(
     require_number("every", seconds)
     if not shortest <= seconds <= YEAR:
         raise SettingsError(
-            "every", f"{seconds} s; take {shortest:g} s to a year, since a tick is a view change"
+            "every",
+            f"must be between {shortest:g} s and a year, because each tick causes a view change; got"
+            f" {seconds} s",
         )
     return PeriodicTicks(seconds), zone
 

@@ -49,7 +49,7 @@ def node_options(
 ) -> dict[str, Any]:
     """Return the options for a host's nodes. Raises :class:`ScenarioError` when they are inconsistent."""
     if expected < 1:
-        raise ScenarioError("expected", f"{expected} processes; take at least 1")
+        raise ScenarioError("expected", f"must be at least 1, got {expected} processes")
     options: dict[str, Any] = {"rejoin": rejoin, "merge": merge, "bootstrap_expect": expected}
     try:
         options["cluster_name"] = checked_cluster_name(cluster_name)
@@ -70,4 +70,4 @@ def node_options(
 def require_duration(field: str, seconds: float) -> None:
     """Raise :class:`ScenarioError` for ``field`` unless ``seconds`` is finite and not negative."""
     if not (isfinite(seconds) and seconds >= 0):
-        raise ScenarioError(field, f"{seconds} s; take 0 or more")
+        raise ScenarioError(field, f"must be at least 0, got {seconds} s")

@@ -21,7 +21,7 @@ class Distribution(Protocol):
 def require_distribution(field: str, value: object) -> None:
     """Raise :class:`ScenarioError` for ``field`` unless ``value`` is a distribution of delays."""
     if not callable(getattr(value, "sample", None)):
-        raise ScenarioError(field, f"{value!r} is not a distribution; take Uniform(low, high), for example")
+        raise ScenarioError(field, f"expected a distribution, such as Uniform(low, high), got {value!r}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Uniform:
 
     def __post_init__(self) -> None:
         if not (isfinite(self.high) and 0 <= self.low <= self.high):
-            raise ScenarioError("latency", f"{self.low} to {self.high} s; take 0 <= low <= high")
+            raise ScenarioError("latency", f"expected 0 <= low <= high, got {self.low} to {self.high} s")
 
     def sample(self, rng: Random) -> float:
         """Return one delay in seconds."""
@@ -53,7 +53,9 @@ class LongTail:
 
     def __post_init__(self) -> None:
         if not (isfinite(self.low) and self.low >= 0 and isfinite(self.mean) and self.mean > 0):
-            raise ScenarioError("latency", f"{self.low} s and {self.mean} s more; take low >= 0 and mean > 0")
+            raise ScenarioError(
+                "latency", f"expected low >= 0 and mean > 0, got low={self.low} and mean={self.mean}"
+            )
 
     def sample(self, rng: Random) -> float:
         """Return one delay in seconds."""
@@ -80,7 +82,7 @@ class Flap:
     def __post_init__(self) -> None:
         for name in ("bad", "good"):
             if not (isfinite(getattr(self, name)) and getattr(self, name) > 0):
-                raise ScenarioError(f"flap.{name}", f"{getattr(self, name)} s; take more than 0")
+                raise ScenarioError(f"flap.{name}", f"must be greater than 0, got {getattr(self, name)} s")
 
     def holds(self, now: float) -> bool:
         """Return whether the condition is on at this virtual time."""
@@ -121,7 +123,7 @@ class Link:
     def __post_init__(self) -> None:
         for name in ("loss", "duplication", "reordering"):
             if not 0 <= getattr(self, name) <= 1:
-                raise ScenarioError(name, f"{getattr(self, name)} is not a fraction; take 0 to 1")
+                raise ScenarioError(name, f"must be between 0 and 1, got {getattr(self, name)}")
         if self.tcp and (self.duplication or self.reordering):
             raise ScenarioError("tcp", "TCP neither duplicates nor reorders messages; set both to 0")
         if self.latency is not None:

@@ -81,7 +81,7 @@ class World:
         make_node: Callable[..., Node] = Node,
     ) -> None:
         if trace_limit < 0:
-            raise ScenarioError("trace_limit", f"{trace_limit} events; take 0 or more")
+            raise ScenarioError("trace_limit", f"must be at least 0, got {trace_limit} events")
         self.seed = seed
         self.settings: Settings = settings or Settings()
         self.rejoin = rejoin
@@ -177,7 +177,7 @@ class World:
             options["votes"] = False
         if level is not None:
             if not 1 <= level <= PROTOCOL_LEVEL:
-                raise ScenarioError("level", f"{level}; take 1 to {PROTOCOL_LEVEL}")
+                raise ScenarioError("level", f"must be between 1 and {PROTOCOL_LEVEL}, got {level}")
             options["level"] = level
         if durable:
             options["durable"] = True
@@ -211,7 +211,7 @@ class World:
     ) -> list[Endpoint]:
         """Add ``count`` addresses: ``m0:7400``, ``m1:7400`` and so on."""
         if count < 1:
-            raise ScenarioError("count", f"{count} members; take at least 1")
+            raise ScenarioError("count", f"must be at least 1, got {count} members")
         names = [Endpoint(f"m{len(self.hosts) + number}", 7400) for number in range(count)]
         if taken := [name for name in names if name in self._population.by_endpoint]:
             raise ScenarioError("count", f"{taken[0]} was already added")
@@ -357,13 +357,15 @@ class World:
         Only a world that was created with ``processors`` can do so, and its members stay on their machines.
         """
         if self._machines is None:
-            raise ScenarioError("processors", "this world has none; create it with processors=Processors()")
+            raise ScenarioError(
+                "processors", "this world has no processors; create it with processors=Processors()"
+            )
         self._machines.processors = processors
 
     def drift(self, members: Addresses, rate: float) -> None:
         """Make the clocks of these members run ``rate`` times as fast as virtual time from now on."""
         if not 0.1 <= rate <= 10:
-            raise ScenarioError("rate", f"{rate}; take 0.1 to 10")
+            raise ScenarioError("rate", f"must be between 0.1 and 10, got {rate}")
         for host in self._population.select("members", members):
             host.rate = rate
             if host.process is not None:

@@ -38,7 +38,7 @@ class Fault:
     def __post_init__(self) -> None:
         for name in ("at", "seconds"):
             if not 0 <= (value := require_seconds(name, getattr(self, name))) < inf:
-                raise SettingsError(name, f"expected a finite number of seconds from 0, not {value!r}")
+                raise SettingsError(name, f"expected a finite number of seconds, at least 0, got {value!r}")
             object.__setattr__(self, name, value)
         if self.amount is not None:
             require_number("amount", self.amount)

@@ -76,7 +76,7 @@ def read_kinds(kinds: Kinds | None) -> tuple[dict[str, float], dict[str, OwnKind
         weights[name] = given[kind] if isinstance(given, Mapping) else usual
         require_number("kinds", weights[name])
     if not (all(0 <= weight < inf for weight in weights.values()) and any(weights.values())):
-        raise SettingsError("kinds", f"expected at least one kind, and weights from 0, not {kinds!r}")
+        raise SettingsError("kinds", f"expected at least one kind, and no negative weights, got {kinds!r}")
     return {name: weight for name, weight in weights.items() if weight}, own
 
 
@@ -253,8 +253,8 @@ class Nemesis:
         problems = {
             f"begins after the {self._seconds:g} s of the call": fault.at >= self._seconds,
             "needs an amount": kind in _MEASURED and fault.amount is None,
-            "takes no amount": kind not in _MEASURED and fault.amount is not None,
-            "takes no argument to": kind not in _DIRECTED and fault.to is not None,
+            "does not accept an amount": kind not in _MEASURED and fault.amount is not None,
+            "does not accept the argument `to`": kind not in _DIRECTED and fault.to is not None,
             "needs a host": fault.hosts is None and kind not in {*_DIRECTED, "loss", "slow", "sever"},
         }
         for problem in filter(problems.get, problems):

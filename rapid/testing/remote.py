@@ -26,7 +26,7 @@ class Remote:
 
     def __getattr__(self, name: str) -> Callable[..., Awaitable[Any]]:
         if name.startswith("_") or not callable(method := getattr(self.__target, name)):
-            raise AttributeError(f"{name!r} is no public method; read it from the object itself")
+            raise AttributeError(f"{name!r} is not a public method; read it from the object itself")
 
         async def call(*arguments: Any, **options: Any) -> Any:
             # copied, so that the two sides share no list or dict, as over a real connection

@@ -48,7 +48,7 @@ def virtual(
         require_whole("seeds", seeds, 1)
     listed = tuple(seeds if isinstance(seeds, Iterable) else range(seeds))
     if not listed or "seed" in options:
-        raise SettingsError("seeds", "give their number or a list of them, as in seeds=[17]")
+        raise SettingsError("seeds", "give the number of seeds or a list of seeds, as in seeds=[17]")
 
     def decorate(test: AsyncTest) -> Test:
         if not inspect.iscoroutinefunction(test) or "network" not in inspect.signature(test).parameters:

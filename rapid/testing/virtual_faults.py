@@ -341,7 +341,9 @@ def _read_latency(latency: Duration | tuple[Duration, Duration]) -> tuple[float,
     given = latency if isinstance(latency, tuple | list) else (latency, latency)
     bounds = [require_seconds("latency", bound) for bound in given]
     if len(bounds) != 2 or not 0 <= bounds[0] <= bounds[1] < inf:
-        raise SettingsError("latency", f"expected seconds from 0, or (least, most), not {latency!r}")
+        raise SettingsError(
+            "latency", f"expected at least 0 seconds, or a pair (minimum, maximum), got {latency!r}"
+        )
     return bounds[0], bounds[1]
 
 

@@ -240,7 +240,9 @@ class VirtualHosts(Network):
 
     def _require_running(self) -> None:
         if self._caller().scheduler is not self._scheduler or not environment().is_virtual:
-            raise StateError("a virtual network is used within the function that network.run(main) runs")
+            raise StateError(
+                "a virtual network can be used only inside the function that network.run(main) runs"
+            )
 
     def _record(self, level: int, event: str, fields: dict[str, Any]) -> bool:
         """Add an event of this run to the timeline. Return False for those of a killed process."""

@@ -128,7 +128,7 @@ class VirtualNetwork(ConnectionFaults, Network):
         __tracebackhide__ = True
         require_callable("main", main, "an async function that takes the network")
         if self._has_run:
-            raise StateError("a virtual network runs once; create a new one")
+            raise StateError("a virtual network can run only once; create a new one")
         run_log = RunLog()
         try:
             return self._run_once(main)
@@ -215,15 +215,19 @@ class VirtualNetwork(ConnectionFaults, Network):
             if value == inf:
                 raise SettingsError(name, "expected a finite number")
         if 3 * intensity / longest > MOST_FAULTS:
-            raise SettingsError("intensity", f"it means over {MOST_FAULTS} faults a second; lower it")
+            raise SettingsError(
+                "intensity", f"this would inject over {MOST_FAULTS} faults a second; use a lower value"
+            )
         if not (recovery := require_seconds("recovery", recovery)) >= 0:
-            raise SettingsError("recovery", f"expected seconds from 0, not {recovery!r}")
+            raise SettingsError("recovery", f"must be at least 0 seconds, got {recovery!r}")
         require_bool("keep_quorum", keep_quorum)
         weights, own = read_kinds(kinds)
         if members is None:
             members = [one for host, one in self._programs.items() if self._is_running(host)]
         if not (targets := [self.name(one) for one in each_of(members)]):
-            raise SettingsError("members", "there is none; start them with start(), launch() or serve()")
+            raise SettingsError(
+                "members", "no member is running; start members with start(), launch() or serve()"
+            )
         call = len(self._nemeses)
         self._nemeses.append(nemesis := Nemesis(self, seconds, targets, own, keeps_quorum=keep_quorum))
         if self._replay is not None:

@@ -26,7 +26,7 @@ _FIELD = r"[\d*?,/#lw-]+|(?:[\d*,/#-]|sun|mon|tue|wed|thu|fri|sat)+"
 def read_cron(text: str) -> tuple[str, str | None]:
     """Return the five fields of an expression in one spelling, and the time zone that it names, if any."""
     if not isinstance(text, str):
-        raise SettingsError("cron", f"{text!r} is not a str; write it as '*/5 * * * *'")
+        raise SettingsError("cron", f"expected a str such as '*/5 * * * *', got {text!r}")
     if len(text) > LENGTH_LIMIT:
         _refuse(text, f"it is longer than {LENGTH_LIMIT} characters")
     # within a field, as in MON#2, the sign starts no comment
@@ -45,13 +45,17 @@ def read_cron(text: str) -> tuple[str, str | None]:
     fields = ALIASES.get(rest, rest).split()
     # a sixth field may be a command, such as /usr/bin/backup
     if any(field.strip(",-/") != field for field in fields[:5]) or fields[5:6] in (["-"], [","], ["/"]):
-        _refuse(text, "spaces separate the fields; write none beside ',', '-' or '/', as in '0,30 9 * * *'")
+        _refuse(
+            text, "spaces separate the fields; do not put spaces around ',', '-' or '/', as in '0,30 9 * * *'"
+        )
     if len(fields) != 5:
         advice = ""
         if len(fields) > 5:  # parsers disagree on where a sixth field for seconds stands
             is_field = re.fullmatch(_FIELD, fields[5])
             advice = (
-                "; for seconds use every=, and there is no year" if is_field else "; leave the command out"
+                "; for seconds use every=; a year field is not supported"
+                if is_field
+                else "; leave the command out"
             )
         _refuse(
             text, f"expected five fields (minute, hour, day, month, weekday), such as '*/5 * * * *'{advice}"

@@ -160,7 +160,7 @@ def merge(record: Progress | None, former: Progress, ticks: Ticks) -> tuple[Prog
         return former._replace(era=former.era or "former"), []
     missed: list[Missed] = []
     if former.since < record.since:
-        missed = find_missed(former, ticks, record.since, "they fell between two clusters")
+        missed = find_missed(former, ticks, record.since, "they were due while one cluster replaced another")
         record = record._replace(since=former.since)
     if former.position > record.position:  # the clocks differ, or both clusters have worked
         record = record.close(*former.spans, (former.tick, former.tick))

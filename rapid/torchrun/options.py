@@ -81,7 +81,7 @@ def _create_tls(given: Mapping[str, Any]) -> rapid.TLS | None:
 def _convert(key: str, text: str) -> Any:
     if key in ("secret", "tls_secret"):
         raise rapid.SettingsError(
-            key, "other users can read arguments; set RAPID_SECRET, or give secret_file"
+            key, "other users can read command-line arguments; set RAPID_SECRET, or give secret_file"
         )
     if key not in _KEYS and key not in _SETTINGS:
         expected = f"{', '.join(_KEYS)} or a field of Settings"

@@ -92,10 +92,14 @@ class Rounds:
         if reason := self.cluster.status.reason:
             return reason
         if not self.cluster.lease.valid:
-            return f"no lease; a majority of the voters, agents too, must answer and have lease={lease:g}s"
+            return (
+                f"no lease; a majority of the voters, including agents, must answer and have lease={lease:g}s"
+            )
         if self._is_spare():
             return "this node is a spare, since the group is full"
-        return f"{len(nodes)} of at least {self._options.min_nodes} nodes are there: {', '.join(nodes[:20])}"
+        return (
+            f"{len(nodes)} of at least {self._options.min_nodes} nodes have joined: {', '.join(nodes[:20])}"
+        )
 
     async def close(self, *, abort: bool) -> None:
         """End the job on all nodes. Raises TimeoutError unless the members agree in time."""

@@ -53,13 +53,13 @@ def find_unsupported(chain: Sequence[bytes]) -> tuple[str, str] | None:
     if (key := _key_type(chain[0])) not in MEMBER_KEYS:
         return (
             "certificate",
-            f"has a kind of key that gRPC does not accept ({key}); take one of {', '.join(MEMBER_KEYS)}",
+            f"has a kind of key that gRPC does not accept ({key}); use one of {', '.join(MEMBER_KEYS)}",
         )
     for certificate, issuer in pairwise(chain):
         if (key := _key_type(issuer)) not in AUTHORITY_KEYS:
             return "ca" if issuer is chain[-1] else "certificate", (
-                f"has an authority with a kind of key that gRPC does not accept ({key}); "
-                f"take one of {', '.join(AUTHORITY_KEYS)}"
+                f"has an authority with a kind of key that gRPC does not accept ({key}); use one of"
+                f" {', '.join(AUTHORITY_KEYS)}"
             )
         if not _is_verifiable(certificate):
             return "certificate", (

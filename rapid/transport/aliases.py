@@ -46,7 +46,9 @@ class Aliases:
             if answer.sender == alias.previous and not alias.is_balanced:
                 alias.is_balanced = True
                 self._stats["balanced_addresses"] += 1
-                log.warning(BALANCED, endpoint=str(address), remedy="prefer seeds that name each process")
+                log.warning(
+                    BALANCED, endpoint=str(address), remedy="prefer seeds that each lead to a single process"
+                )
             alias.previous, alias.responder, alias.repeats = alias.responder, answer.sender, 0
         if not _is_final(answer) or (alias.repeats >= CONVINCING and now < alias.redial_at):
             return False

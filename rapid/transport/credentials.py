@@ -140,7 +140,7 @@ class Credentials:
             if seen != self._refused:
                 self._refused = seen
                 self._stats["certificates_rejected"] += 1
-                consequence = "the last good ones stay in use"
+                consequence = "the last valid credentials stay in use"
                 if self.tls.uses_secret:
                     log.report(logging.WARNING, REFUSED, reason=str(problem), consequence=consequence)
                 else:  # a certificate and its key are replaced one after the other

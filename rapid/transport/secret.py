@@ -46,7 +46,9 @@ def parse_secrets(field: str, values: Sequence[object]) -> list[bytes]:
             raise TLSError(field, f"{which} is too weak{separators}: {weakness}; {ADVICE}")
     secrets = list(dict.fromkeys(secrets))
     if len(secrets) > SECRETS_LIMIT:
-        raise TLSError(field, f"{len(secrets)} secrets are more than {SECRETS_LIMIT}; remove the old ones")
+        raise TLSError(
+            field, f"got {len(secrets)} secrets, but the limit is {SECRETS_LIMIT}; remove the old ones"
+        )
     return secrets
 
 
@@ -54,8 +56,8 @@ def list_doubts(secrets: Sequence[bytes], values: Sequence[object]) -> tuple[str
     """Return warnings about accepted secrets, and about the values that they were parsed from."""
     if any(map(_is_misread_file, values)):
         return (
-            "the bytes of a text file are used as they are, which gives another secret than the file;"
-            " use TLS.from_secret_file() on all members",
+            "bytes read from a text file are used unchanged, so they give a different secret than the file"
+            " does; use TLS.from_secret_file() on all members",
         )
     doubts = []
     for number, secret in enumerate(secrets, 1):

@@ -62,12 +62,16 @@ class TLS:
                 raise TLSError(field, f"{value!r} is not the path of a file")
         for field in ("mutual", "verify_address"):
             if is_misread_as_flag(value := getattr(self, field)):
-                raise TLSError(field, f"{value!r}; take True or False")
+                raise TLSError(field, f"expected True or False, got {value!r}")
         if self.verify_address and not self.mutual:
             raise TLSError("verify_address", "needs mutual=True: without it peers show no certificate")
         if self.server_name is not None:
             if self.verify_address:
-                raise TLSError("server_name", "one name for all proves no address; drop verify_address")
+                raise TLSError(
+                    "server_name",
+                    "a name that all certificates share cannot verify a member's address; remove"
+                    " verify_address",
+                )
             if not self.server_name or isinstance(name_of(self.server_name), IPv4Address | IPv6Address):
                 raise TLSError("server_name", f"{self.server_name!r} is not a DNS name")
         load(self)

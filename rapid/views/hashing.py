@@ -31,9 +31,9 @@ def eligible(members: Iterable[Member], role: str | None, where: Where | None) -
     A sick member and a script that only sends are never eligible: they would do no work, and serve no key.
     """
     if role is not None and not isinstance(role, str):
-        raise SettingsError("role", f"{role!r} is not a str; take one")
+        raise SettingsError("role", f"expected a str, got {role!r}")
     if where is not None:
-        require_callable("where", where, "a function of a member")
+        require_callable("where", where, "a function that takes a member")
     return tuple(
         member
         for member in members
@@ -51,7 +51,7 @@ def leader(members: Iterable[Member], name: str) -> Member | None:
     version enters: a leader stays the leader when the survivors continue as a new cluster.
     """
     if not isinstance(name, str):
-        raise SettingsError("name", f"{name!r} is not a str; take one")
+        raise SettingsError("name", f"expected a str, got {name!r}")
     seed = xxh3_64_intdigest(name.encode(errors="surrogatepass"))
     return min(members, key=lambda m: (xxh3_64_intdigest(m.node_id, seed), m.endpoint), default=None)
 
@@ -121,7 +121,7 @@ class HashRing:
             best.append((self._cost(highest, at), -highest, at))
         if not best:
             raise PlacementError(
-                f"no member can own {key!r}: none of those asked for has a weight above 0 and is not sick"
+                f"no member can own {key!r}: the ring has no healthy member with a weight above 0"
             )
         return self.members[min(best)[-1]]
 
@@ -205,13 +205,13 @@ def moved_keys(
 def require_ring(field: str, ring: object) -> None:
     """Raise :class:`SettingsError`, which names the argument, unless this is a ring."""
     if not isinstance(ring, HashRing):
-        raise SettingsError(field, f"{ring!r} is not a HashRing; give one, such as view.ring()")
+        raise SettingsError(field, f"expected a HashRing, such as view.ring(), got {ring!r}")
 
 
 def checked_keys(keys: Iterable[Key], field: str = "keys") -> Iterable[Key]:
     """Return the keys; raise :class:`SettingsError` unless they are a collection of keys."""
     if isinstance(keys, str | bytes) or not isinstance(keys, Iterable):
-        raise SettingsError(field, f"{keys!r}; give several keys, such as a list of them")
+        raise SettingsError(field, f"expected a collection of keys, such as a list, got {keys!r}")
     return keys
 
 
@@ -219,7 +219,7 @@ def _checked_members(members: Iterable[Member]) -> Iterable[Member]:
     found = tuple(members) if isinstance(members, Iterable) else (members,)
     for member in found:
         if not isinstance(member, Member):
-            raise SettingsError("members", f"{member!r} is not a Member; give members, such as view.members")
+            raise SettingsError("members", f"expected Member objects, such as view.members, got {member!r}")
     return found
 
 

@@ -44,7 +44,9 @@ class RingFollower(Generic[Key]):
     """Turns one member's changes, in order, into ring changes. ``me`` is its endpoint."""
 
     def __init__(self, me: Endpoint, keys: Keys[Key], ring: MakeRing) -> None:
-        require_callable("ring", ring, "a function of a view, such as lambda view: view.ring(replicas=2)")
+        require_callable(
+            "ring", ring, "a function that takes a view, such as lambda view: view.ring(replicas=2)"
+        )
         self._me = me
         self._keys: Callable[[], Iterable[Key]] = (
             keys if callable(keys) else tuple(checked_keys(keys)).__iter__

@@ -37,8 +37,8 @@ class FencingToken:
         valid = isinstance(self.cluster_id, str) and isinstance(self.version, int) and _TEXT.fullmatch(text)
         if not valid or self.version >> 8 * _VERSION_BYTES:
             raise TokenError(
-                f"invalid fencing token of {self.cluster_id!r} and {self.version!r}: expected a view's, "
-                "32 hexadecimal digits and a number that fits into 64 bits"
+                f"invalid fencing token of {self.cluster_id!r} and {self.version!r}: expected a cluster id"
+                " of 32 hexadecimal digits and a version that fits into 64 bits"
             )
 
     @classmethod
@@ -89,8 +89,8 @@ class FencingToken:
             return None
         if other.cluster_id != self.cluster_id:
             raise TokenError(
-                f"{self} and {other} are of different clusters, and neither is newer: "
-                "compare cluster_id first, and have an operator say which cluster is the right one"
+                f"{self} and {other} come from different clusters and cannot be ordered: compare cluster_id"
+                " first, and have an operator decide which cluster is the right one"
             )
         return other._rank()
 
@@ -107,7 +107,7 @@ class LockToken(FencingToken):
         FencingToken.__post_init__(self)
         if not isinstance(self.serial, int) or not 0 < self.serial < 1 << 8 * _VERSION_BYTES:
             raise TokenError(
-                f"invalid fencing token of a lock: expected a serial from 1, not {self.serial!r}"
+                f"invalid fencing token of a lock: expected a serial of at least 1, got {self.serial!r}"
             )
 
     def __str__(self) -> str:

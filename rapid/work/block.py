@@ -53,7 +53,7 @@ class Block(Generic[Key]):
         if self._services.view is not None:
             await self._wait_for_abandoned()
         if self._supervisor is not None:
-            raise StateError("this block can be entered once; make a new one")
+            raise StateError("this context cannot be entered twice; create a new one")
         services = self._services
         services.require_view()
         offer = self._create_offer(services)
@@ -88,7 +88,7 @@ class Block(Generic[Key]):
         )
         for other in services.lease.find_blocks(job.kind, job.name).values():
             if offer.stateful or other.stateful or rule != other.rule:
-                raise StateError(f"this member already runs {job}; give each block its own name")
+                raise StateError(f"this member already runs {job}; give each context its own name")
         return offer
 
     def _table(self, view: View) -> Table[Key]:
@@ -104,17 +104,17 @@ class Block(Generic[Key]):
     async def _call(self, item: Key, payload: bytes, seconds: float | None) -> bytes:
         state = self._require_entered().state
         if not self._job.exclusive:
-            raise StateError("only an exclusive singleton takes calls; pass exclusive=True")
+            raise StateError("only an exclusive singleton accepts calls; pass exclusive=True")
         require_timeout(seconds)
         payload, seconds = check_bytes("the payload", payload), inf if seconds is None else seconds
         if asyncio.get_running_loop() is state.loop:
             return await call_owner(state, self._service, self._find_owner, item, payload, seconds)
         if not state.loop.is_running():
-            raise StateError("the block has ended, and so has its event loop")
+            raise StateError("the context has ended, and its event loop is closed")
         call, context = self._call(item, payload, seconds), create_call_context()
         return await asyncio.wrap_future(context.run(asyncio.run_coroutine_threadsafe, call, state.loop))
 
     def _require_entered(self) -> Supervisor[Key]:
         if self._supervisor is None:
-            raise StateError("the block is not entered yet; use it in `async with`")
+            raise StateError("the context is not entered yet; use it in `async with`")
         return self._supervisor

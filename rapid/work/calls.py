@@ -146,7 +146,7 @@ def _explain(block: BlockState[Key], item: Key, reason: str) -> NotExecuted:
     view, message = block.services.view, f"the call to {item!r} of {block.job} was not executed"
     assert view is not None, "a block is entered after the start"
     if not reason and block.table and item not in block.table:
-        return UnknownItem(f"{message}: the placing function does not return it")
+        return UnknownItem(f"{message}: the placement function did not return this shard")
     return NotExecuted(block.services.explain(f"{message}: {reason or explain_no_owner(block.job, view)}"))
 
 

@@ -91,6 +91,6 @@ class HandOff(Generic[Key]):
         await block.changed.until(lambda: has_lease() or block.is_cut_off, loss.limit)
         if not has_lease() or not await self._wait(term, [term.spawn(call())], inf):
             term.interrupt()
-            self._reporter.state_lost(term.item, "the lease or handoff_timeout ended before save did")
+            self._reporter.state_lost(term.item, "the lease or handoff_timeout expired before save finished")
             if tasks := term.unfinished():
                 await asyncio.wait(tasks)

@@ -48,7 +48,7 @@ class Job(Generic[Key]):
 
     def __post_init__(self) -> None:
         if not isinstance(self.name, str):
-            raise SettingsError("name", f"{self.name!r} is not a str; take one")
+            raise SettingsError("name", f"expected a str, got {self.name!r}")
         for field in ("run", "handle", "drain", "save", "restore"):
             if (function := getattr(self, field)) is not None:
                 require_callable(field, function, "an async function")
@@ -66,20 +66,32 @@ class Job(Generic[Key]):
         if self.move_after is not None:
             require_whole("move_after", self.move_after, 1)
             if self.retry is None:
-                raise SettingsError("move_after", "with retry=None the first failure ends the block")
+                raise SettingsError(
+                    "move_after",
+                    "not allowed with retry=None, because the first failure then ends the context",
+                )
         for field in ("handle", "drain", "save", "restore", "move_after", "move_when_hung", "cancel_tasks"):
             if getattr(self, field) and not self.exclusive:
-                raise SettingsError(field, "it needs a lease; pass exclusive=True")
+                raise SettingsError(field, "this option needs a lease; pass exclusive=True")
             if getattr(self, field) and not self.works:
-                raise SettingsError(field, "a block without run and handle gets no work; pass one of them")
+                raise SettingsError(
+                    field,
+                    "no effect without run or handle, because this member then gets no work; pass one of"
+                    " them",
+                )
 
     def _check_successor_timeout(self) -> None:
         if (seconds := self.successor_timeout) is not None:
             require_number("successor_timeout", seconds)
             if not 0 <= seconds < 3600:
-                raise SettingsError("successor_timeout", f"{seconds} s; expected 0 to less than an hour")
+                raise SettingsError(
+                    "successor_timeout", f"must be at least 0 and less than an hour, got {seconds} s"
+                )
             if self.save is None:
-                raise SettingsError("successor_timeout", "only saved state waits for a successor; pass save")
+                raise SettingsError(
+                    "successor_timeout",
+                    "no effect without save, because there is no state to pass to a successor",
+                )
 
     @property
     def works(self) -> bool:
@@ -126,4 +138,4 @@ def retry_pause(retry: float, failures: int) -> float:
 def _require_seconds(field: str, seconds: float, limit: float, in_words: str) -> None:
     require_number(field, seconds)
     if not 0 < seconds < limit:
-        raise SettingsError(field, f"{seconds} s; take more than 0 and less than {in_words}")
+        raise SettingsError(field, f"must be greater than 0 and less than {in_words}, got {seconds} s")

@@ -32,14 +32,14 @@ class LoopBlock:
             StateError: It was entered before, or no thread can be started.
         """
         if self._began:
-            raise StateError("this block can be entered once; make a new one")
+            raise StateError("this context cannot be entered twice; create a new one")
         self._began = True
         try:
             try:
                 threading.Thread(target=self._run, name="rapid block", daemon=True).start()
             except RuntimeError as error:
                 self._ended.cancel()
-                raise StateError(f"the thread of this block cannot be started: {error}") from error
+                raise StateError(f"the thread of this context cannot be started: {error}") from error
             self._entered.result()
         except BaseException:  # a signal handler may raise anything, at any moment
             self._entered.add_done_callback(lambda _: self._stop())
@@ -53,18 +53,18 @@ class LoopBlock:
     def call(self, call: Callable[[], Coroutine[Any, Any, bytes]]) -> bytes:
         """Make a call on the block's loop, and wait for its response."""
         if self._end is None or self._ended.done():
-            raise StateError("calls are possible only within the block; use it in `with`")
+            raise StateError("calls are possible only inside the context; use it in `with`")
         coroutine = call()
         try:
             response = create_call_context().run(asyncio.run_coroutine_threadsafe, coroutine, self._end[0])
         except RuntimeError:
             coroutine.close()
-            raise NotExecuted("the block has ended") from None
+            raise NotExecuted("the context has ended") from None
         try:
             futures: list[Future[Any]] = [response, self._ended]
             wait(futures, return_when=FIRST_COMPLETED)
             if not response.done() or response.cancelled():
-                raise OutcomeUnknown("the block has ended before the response came")
+                raise OutcomeUnknown("the context has ended before the response arrived")
             return response.result()
         finally:
             response.cancel()  # after Ctrl-C

@@ -62,7 +62,7 @@ class OnThread:
         require_callable(name, function, what)
         if any(map(inspect.iscoroutinefunction, (function, type(function).__call__))):
             raise SettingsError(
-                name, f"{function!r} is async, and a thread cannot await it; give a plain one"
+                name, f"{function!r} is async, and a thread cannot await it; give a plain function"
             )
         self._function = function
         self._stops = stops
@@ -101,7 +101,7 @@ class OnThread:
         if failures:
             raise failures[0]
         if stop.is_set():
-            raise LeaseLost("the function has ended because its lease had")
+            raise LeaseLost("the function stopped because its lease had ended")
         if inspect.iscoroutine(result := results[0]):  # as of a lambda, which the constructor cannot tell
             result.close()
             raise TypeError(f"{self!r} has returned a coroutine, and a thread cannot await it")

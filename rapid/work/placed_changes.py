@@ -148,7 +148,9 @@ class PlacedChanges(Generic[Key]):
                 self._give_up_at = -inf  # as soon as a newer view comes
                 await asyncio.sleep(retry_pause(job.retry, failures))
         if not isinstance(members, Mapping):
-            raise SettingsError("names", f"its answer for view {view.version} is {members!r}, no mapping")
+            raise SettingsError(
+                "names", f"it returned {members!r} for view {view.version}; expected a mapping"
+            )
         named = {one: eligible.member(one) for one in set(members.values()) if one is not None}
         endpoints: dict[object, Endpoint] = {one: member.endpoint for one, member in named.items() if member}
         return {item: endpoints.get(one) for item, one in members.items()}

@@ -306,7 +306,8 @@ def report_stray(block: str, item: object, task: asyncio.Task[Any], created_at: 
         item=str(item),
         task=repr(task),
         created_at=created_at,
-        remedy="await the task, or pass cancel_tasks=True; a task of the whole process may go on",
+        remedy="await the task, or pass cancel_tasks=True; ignore this if the task is meant to outlive"
+        " the work",
     )
 
 

@@ -126,14 +126,20 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             hung_after=to_seconds("hung_after", hung_after),
             move_when_hung=move_when_hung,
         )
-        require_callable("ring", ring, "a function of a view, such as lambda view: view.ring(role='worker')")
+        require_callable(
+            "ring", ring, "a function that takes a view, such as lambda view: view.ring(role='worker')"
+        )
         require_bool("even", even)
         self._sorted: tuple[object, Sequence[Key]] = (None, ())
         """The newest table of a placing function, and its shards in order."""
         if callable(names):
             for field, given in (("ring", ring is not View.ring), ("even", even), ("move_after", move_after)):
                 if given:
-                    raise SettingsError(field, f"a function places the shards; give either that or {field}")
+                    raise SettingsError(
+                        field,
+                        f"a function that places the shards cannot be combined with {field}; give only one"
+                        " of them",
+                    )
             super().__init__(cluster, job, names)
             return
         items = sort_items(_list_shards(names))

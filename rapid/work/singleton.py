@@ -125,9 +125,9 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         cancel_tasks: bool = False,
     ) -> None:
         if not exclusive and handle is None:
-            require_callable("run", run, "an async function of a fencing token")
+            require_callable("run", run, "an async function that takes a fencing token")
         if where is not None:
-            require_callable("where", where, "a function of a member")
+            require_callable("where", where, "a function that takes a member")
         self._thread_calls = ThreadCalls()
         lease = read_lease(cluster)
         job: Job[str] = Job(

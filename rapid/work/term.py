@@ -147,7 +147,7 @@ class Term(Generic[Key]):
             if not self.lease.valid:
                 guard.report_overrun()
                 if origin is not None:  # a response would vouch for state that the next owner lacks
-                    raise LeaseLost("the lease has ended before the handler did")
+                    raise LeaseLost("the lease has ended before the handler finished")
             return result
         finally:
             guard.leave(watch)
@@ -280,7 +280,7 @@ class Term(Generic[Key]):
             if is_own_end(error, task):
                 raise
             cancelled = isinstance(error, asyncio.CancelledError)
-            what = "was cancelled, and not by its term" if cancelled else f"raised {error!r}"
+            what = "was cancelled by code outside this library" if cancelled else f"raised {error!r}"
             failure = StateError(f"{job.run if self.restored else job.restore!r} {what}")
             failure.__cause__ = error
             return failure
@@ -304,8 +304,8 @@ async def _invoke(function: Callable[..., Awaitable[Result]], *arguments: object
     result = function(*arguments)
     if not inspect.isawaitable(result):
         raise TypeError(
-            f"{function!r} returned {type(result).__name__}, which cannot be awaited: define it with "
-            "`async def`, or use the blocks of rapid.blocking"
+            f"{function!r} returned {type(result).__name__}, which cannot be awaited: define it with `async"
+            " def`, or use rapid.blocking"
         )
     return await result
 

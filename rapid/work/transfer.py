@@ -98,7 +98,7 @@ class Transfers(Generic[Key]):
         assert loss is not None, "the item was lost"
         if self._service is None or block.has_twin:
             return None
-        began, pause, problem = clock(), FIRST_PAUSE, "no view has named a next owner in time"
+        began, pause, problem = clock(), FIRST_PAUSE, "no next owner was chosen in time"
         while not block.is_cut_off and clock() < loss.limit and (named := self._choose_view(term, loss)):
             view, endpoint = block.view, block.table.get(term.item)
             assert view is not None, "this member is not cut off"
@@ -106,10 +106,10 @@ class Transfers(Generic[Key]):
                 return None  # the item was deleted, and waiting for an owner would hold up all others
             if endpoint is None or view.version <= loss.last or (owner := view.member(endpoint)) is None:
                 if term.saved is None or not await self._wait_for_successor(view, loss, began):
-                    return "no other member offers the block"
+                    return "no other member offers this work"
                 continue
             if not self._takes_items(view, endpoint):
-                return f"{endpoint} takes no state for this block"
+                return f"{endpoint} accepts no state for this work"
             match await self._deliver(term, owner, named, loss.limit):
                 case Reply.ACCEPTED:
                     block.services.count("handoffs")
@@ -117,7 +117,7 @@ class Transfers(Generic[Key]):
                 case _Failure.UNKNOWN:
                     return f"{endpoint} did not confirm it"
                 case Reply.NOT_YET:
-                    problem = f"{endpoint} did not take it in time"
+                    problem = f"{endpoint} did not accept the state in time"
                     await self._wait_for_view(view, clock() + pause)
                     pause = min(2 * pause, LONGEST_PAUSE)
                 case Reply.OTHER_VIEW if await self._wait_for_view(view, clock() + block.ownership.duration):

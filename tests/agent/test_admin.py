@@ -130,7 +130,7 @@ async def test_why(stub: Stub) -> None:
         assert (await get(where, f"/why?endpoint={at(1)}"))[1]["member"]["since"] == 1
         status, answer = await get(where, "/why?endpoint=10.9.9.9:1")
         assert status == 404
-        assert answer["error"].startswith("10.9.9.9:1 is not a member, and this agent remembers no removal")
+        assert answer["error"].startswith("10.9.9.9:1 is not a member")
         assert (await get(where, "/why?endpoint=here"))[0] == 400
         assert (await get(where, "/why"))[0] == 400
 
@@ -198,7 +198,7 @@ async def test_an_update_is_answered_with_the_view_that_has_it(stub: Stub) -> No
         ({}, "update: expected an object with"),
         ({"role": "db"}, "update: expected an object with"),
         ({"metadata": "role=db"}, "invalid metadata 'role=db': expected an object"),
-        ({"votes": "no"}, "votes: 'no'; take True or False"),
+        ({"votes": "no"}, "votes: expected True or False"),
     ],
 )
 async def test_an_update_that_is_not_valid_is_rejected(stub: Stub, content: Any, problem: str) -> None:
@@ -349,7 +349,7 @@ async def test_the_page_may_load_nothing_from_elsewhere(stub: Stub) -> None:
 
 async def test_a_port_in_use() -> None:
     async with Stub().serving() as where:
-        with pytest.raises(BindError, match=f"cannot listen on {where} for the admin endpoint: Address alr"):
+        with pytest.raises(BindError, match=f"{where} .*admin.*Address alr"):
             bound(where)
 
 

@@ -307,5 +307,5 @@ def test_running_out_of_descriptors_floods_nothing_and_passes() -> None:
 
 @pytest.mark.parametrize("host", ["a..b", "no.such.host.invalid"])
 def test_a_name_that_does_not_resolve_is_a_clear_error(host: str) -> None:
-    with pytest.raises(BindError, match=f"{host}:7480 for the admin endpoint: {host} does not resolve"):
+    with pytest.raises(BindError, match=f"{host}:7480 .*admin.* not resolve"):
         bound(Endpoint(host, 7480))

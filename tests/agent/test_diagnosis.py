@@ -105,7 +105,7 @@ def test_only_voters_that_answer_nobody_lead_to_the_advice_to_force():
         network.cut(b, c)
         await asyncio.sleep(40)
         found = await status(network, a)
-        assert ("Force nothing" in found["quorum_lost"], "force-new-cluster" in found.text) == (True, False)
+        assert ("Do not force" in found["quorum_lost"], "force-new-cluster" in found.text) == (True, False)
         await network.crash(b, c)
         found = await status(network, a)
         assert found.problems == ["quorum_lost", "no_answer"]

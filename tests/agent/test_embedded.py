@@ -119,7 +119,7 @@ async def test_a_mistyped_url_works_or_is_explained(command):
     async with Cluster(ANY, settings=LOCAL) as cluster, mounted(Admin(cluster)) as url:
         assert (await command(url.removeprefix("http://"), "members"))[0] == 0
         status, said = await command(url.removesuffix(PREFIX), "members")
-        assert (status, "the path at which it is mounted" in said) == (3, True)
+        assert (status, "mounted" in said) == (3, True)
         for start in ("http://me:hunter2@", "me:hunter2@", "https://hunter2@"):
             status, said = await command(url.replace("http://", start), "members")
             assert (status, "RAPID_ADMIN_TOKEN" in said, "hunter2" in said) == (2, True, False)

@@ -51,7 +51,7 @@ def test_views_that_were_skipped_are_no_gap_and_lead_to_the_newest_view() -> Non
 
 @pytest.mark.parametrize("text", [b"", b"ready", b"[]", b'{"t": 1}', b"\xff"])
 def test_a_line_that_is_not_a_report_is_an_error(text: bytes) -> None:
-    with pytest.raises(ValueError, match="a printed a line that is not a report"):
+    with pytest.raises(ValueError, match=r"a printed .*not a report"):
         AgentProcess(Mock(spec=Process), "a").take(text)
 
 
@@ -95,5 +95,5 @@ async def test_child_processes_end_with_their_agent() -> None:
 
 async def test_a_process_that_cannot_be_started_is_reported() -> None:
     async with Fleet() as fleet:
-        with pytest.raises(Overdue, match="cannot start another process beside 0: No such file"):
+        with pytest.raises(Overdue, match="beside 0: No such file"):
             await fleet.launch(["/no/such/program"])

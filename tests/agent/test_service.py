@@ -35,7 +35,7 @@ async def test_an_update_that_was_not_agreed_on_in_time_is_part_of_the_next(
         patched.setattr(Cluster, "update", update)
         patched.setattr(control, "UPDATE_TIMEOUT", 0.01)
         for changes in ({"a": "1"}, {"zone": None}):
-            with pytest.raises(WaitTimeout, match="goes on asking"):
+            with pytest.raises(WaitTimeout, match="pending"):
                 await agent.update(changes, None)
         await agent.update({"b": "2"}, None)
         await agent.update({}, False)

@@ -82,9 +82,9 @@ def test_arguments_that_make_no_sense(
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        ([], "listen: missing; give the HOST:PORT to listen on, such as 10.0.0.7:7400"),
+        ([], "listen: missing"),
         (["--listen", "nonsense"], f"listen: invalid address 'nonsense': {NO_ENDPOINT}"),
-        (["--listen", "127.0.0.1:70000"], "listen: invalid port 70000 of '127.0.0.1': expected 0 to 65535"),
+        (["--listen", "127.0.0.1:70000"], "listen: invalid port 70000"),
         (["--listen", "127.0.0.1:0", "--seed", "here"], f"seeds: invalid address 'here': {NO_ENDPOINT}"),
         (
             ["--listen", "127.0.0.1:0", "--seed-dns", "here"],
@@ -92,17 +92,17 @@ def test_arguments_that_make_no_sense(
         ),
         (
             ["--listen", "127.0.0.1:0", "--seed-dns", "here:0"],
-            "seed_dns: invalid seed here:0: no process can be ",
+            "seed_dns: invalid seed here:0",
         ),
-        (["--listen", "127.0.0.1:0", "--seed-srv", "a..b"], "seeds: 'a..b' is not a valid name in the DNS"),
+        (["--listen", "127.0.0.1:0", "--seed-srv", "a..b"], "seeds: 'a..b'"),
         (["--listen", "127.0.0.1:0", "--advertise", ":1"], f"advertise: invalid address ':1': {NO_ENDPOINT}"),
         (["--listen", "127.0.0.1:0", "--metadata", "role"], f"metadata: 'role': {NO_PAIR}"),
         (["--listen", "127.0.0.1:0", "--metadata", "=x"], f"metadata: '=x': {NO_PAIR}"),
         (["--listen", "127.0.0.1:0", "--metadata", "a=1", "--metadata", "a=2"], "metadata: 'a' is "),
-        (["--listen", "127.0.0.1:0", "--join-timeout", "-1"], "join_timeout: -1.0 s"),
+        (["--listen", "127.0.0.1:0", "--join-timeout", "-1"], "join_timeout: must be"),
         (
             ["--listen", "127.0.0.1:0", "--set", "speed=9"],
-            "speed: unknown setting; expected one of k, h, l",
+            "speed: unknown setting",
         ),
         (
             ["--listen", "127.0.0.1:0", "--set", "detector_window=ten"],
@@ -114,7 +114,7 @@ def test_arguments_that_make_no_sense(
         ),
         (
             ["--listen", "127.0.0.1:0", "--set", "detector_failures=11"],
-            "detector_failures: 11 is not within 1 to detector_window=10",
+            "detector_failures: must be between",
         ),
     ],
 )

@@ -114,7 +114,7 @@ def test_later_runs_keep_the_authority_and_renew_the_member(tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        (["--host", "10.0.0.7:7400"], "--host '10.0.0.7:7400': expected an address or a DNS name"),
+        (["--host", "10.0.0.7:7400"], "--host '10.0.0.7:7400'"),
         (["--host", "[::1]"], "--host '[::1]': expected an address"),
         (["--host", "../evil"], "--host '../evil': expected an address"),
         (["--host", "knöten"], "xn-- form"),

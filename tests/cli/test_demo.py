@@ -123,7 +123,7 @@ def test_what_cannot_be_shown(arguments: list[str], capsys: pytest.CaptureFixtur
     [
         (["--voters", "0"], "cannot have 0 voters among 30 nodes"),
         (["--voters", "30"], "cannot have 30 voters among 30 nodes"),
-        (["--voters", "5", "--kill", "26"], "25 of 30 do not vote, and only those are killed"),
+        (["--voters", "5", "--kill", "26"], "25 of 30"),
     ],
 )
 def test_only_members_without_a_vote_are_killed(

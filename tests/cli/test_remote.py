@@ -153,7 +153,7 @@ async def test_why(stub: Stub, capsys: pytest.CaptureFixture[str]) -> None:
         detector = (
             "failure detector of this agent: Windowed(window=10, failures=4); other members may use another"
         )
-        assert said.endswith(f"this agent remembers no removal of it\n{detector}\n")
+        assert said.endswith(f"this agent has no record of its removal\n{detector}\n")
         stub.change(removed=[at(2)])
         stub.change(left=[at(3)])
         assert await rapid("why", where, str(at(2))) == 0
@@ -327,7 +327,7 @@ def test_somebody_else_answers(answer: bytes, capsys: pytest.CaptureFixture[str]
         where = Endpoint(*server.getsockname())
         assert main(["members", "--admin", str(where)]) == 3
         thread.join()
-    assert f"rapid members: {where} is not the admin endpoint of an agent" in capsys.readouterr().err
+    assert f"{where} is not the admin" in capsys.readouterr().err
 
 
 @pytest.mark.skipif(shutil.which("bash") is None, reason="there is no bash here")

@@ -90,7 +90,7 @@ async def test_a_seed_with_another_secret_is_found_and_blamed(status, monkeypatc
         assert (code, finding["code"]) == (1, "no_answer")
         assert finding["text"].startswith(f"No status from {odd.endpoint}: ")
         assert "Other members accept" in finding["remedy"]
-        assert "Give this command the members' secret" in (await status(odd.endpoint))[1]
+        assert "the members' secret" in (await status(odd.endpoint))[1]
 
 
 async def test_each_step_of_a_rotation_can_be_checked_as_the_manual_says(status, monkeypatch, tmp_path):
@@ -164,7 +164,7 @@ async def test_a_malformed_answer_is_a_finding(status, spoil):
         describe = service.describe
         service.describe = lambda with_members: spoil(json.loads(describe(with_members)))
         code, said = await status(a.endpoint)
-        assert (code, "not the status of a member" in said) == (3, True)
+        assert (code, "not the status" in said) == (3, True)
 
 
 async def test_a_report_is_bounded_and_names_stay_text(status, monkeypatch):

@@ -8,7 +8,7 @@ import sys
 import tomllib
 from pathlib import Path
 
-from . import ledger, pruning, roll_call
+from . import ledger, pruning, rewording, roll_call
 from .releases import COMMITS
 from .tool import BUILD, unpack
 
@@ -48,7 +48,8 @@ def judge(tree, main, paths, excepted, options=()):
         if not (tree / file).exists() or (name and name.partition("[")[0] not in (tree / file).read_text()):
             raise SystemExit(f"behaviour.toml leaves out {test}, which is no test in {tree}")
     shutil.copy(HERE / "roll_call.py", tree)
-    # before anything is changed, and with the release's own library
+    rewording.reword(tree)  # first, because the ids of some tests quote a message
+    # before anything is removed, and with the release's own library
     _, release = _call_pytest(tree, ["--collect-only", *paths], ANY_PROTOBUF, subprocess.DEVNULL)
     private = _prepare(tree, main)
     options = [*options, *(f"--deselect={test}" if "::" in test else f"--ignore={test}" for test in excepted)]

@@ -1,12 +1,13 @@
 """The selection of a release's tests, and the oracle of the rolling upgrade, find what they must."""
 
 import re
+import runpy
 
 import pytest
 
 from tests.release import tag
 
-from . import behaviour, counting_oracle, pruning
+from . import behaviour, counting_oracle, pruning, rewording
 from .releases import COMMITS
 from .tool import ROOT
 
@@ -61,6 +62,14 @@ def test_only_the_tests_of_the_public_interface_remain(tmp_path):
     rest = (tmp_path / "tests/test_a.py").read_text()
     assert re.findall(r"def (\w+)", rest) == ["test_public", "test_metric"]
     assert "from rapid import View\n" in rest
+
+
+def test_rewording_replaces_only_whole_literals(tmp_path):
+    (tmp_path / "tests").mkdir()
+    file = tmp_path / "tests/test_a.py"
+    file.write_text("x = 5\nfound = ['old', 'older', b'old', f'{x!r} is bad', f'old{x}']")
+    rewording.reword(tmp_path, {"old": "new", "{x!r} is bad": "got {x!r}"})
+    assert runpy.run_path(str(file))["found"] == ["new", "older", b"old", "got 5", "old5"]
 
 
 def test_each_release_has_a_commit_a_section_of_the_changelog_and_fixtures():

@@ -208,7 +208,7 @@ def test_a_plan_of_5000_shards_on_500_members_fits_and_a_much_larger_one_is_refu
     ]
     assert len(encode_plan(dict(owners[:5000]))) <= VALUE_LIMIT / 2
     assert encode_plan(dict(owners[:10_000]))
-    with pytest.raises(DataError, match="20000 shards takes"):
+    with pytest.raises(DataError, match="20000 shards"):
         encode_plan(dict(owners))
 
 

@@ -54,7 +54,7 @@ def test_text_is_refused_only_in_a_row_that_is_not_excluded(policy, db):
     plan.write(db)
     assert model.check() == ()
     db.execute("INSERT INTO members VALUES ('typed', '40G', 'a')")
-    with pytest.raises(DataError, match=r"'40G' is not a number, in members\.capacity of row 'typed'"):
+    with pytest.raises(DataError, match=r"'40G' .*members\.capacity .*'typed'"):
         model.check()
 
 

@@ -128,7 +128,7 @@ def test_a_misspelled_decision_is_refused(column):
     [
         ("CREATE CONSTRAINT c AS SELECT * FROM shards MINIMIZE max(load)", "write MAXIMIZE -"),
         (f"CREATE CONSTRAINT c AS SELECT * {JOINED} GROUP BY zone maximise count(*)", "write MAXIMIZE"),
-        (CAPACITY.replace(";", "") + COUNTS, "line 4, column 1: a semicolon is missing"),
+        (CAPACITY.replace(";", "") + COUNTS, "line 4, column 1: a semicolon"),
         ("CREATE CONSTRAINT c AS SELECT * FROM members CHECK zone = \u2018a\u2019", "typographic"),
         ("\ufeff-- a\r\rCREATE CONSTRAINT c AS\r\nSELECT * FROM shards CHECK lode", "line 4, column 28"),
         (b"-- \xe4\nCREATE", "save the file as UTF-8"),

@@ -140,7 +140,7 @@ def test_a_leader_that_was_replaced_writes_nothing(db: sqlite3.Connection, place
     old, new = view(4, member(1), member(2)), view(5, member(2), member(3))
     placement.place(new.token, new)
     before = everything(db)
-    with pytest.raises(Superseded, match="a leader of view 5 has written"):
+    with pytest.raises(Superseded, match="newer leader, of view 5"):
         placement.place(old.token, view(6, member(1), member(2)))
     stranger = view(9, member(1), member(2), cluster_id="d" * 32)
     with pytest.raises(Superseded, match="adopt"):

@@ -187,5 +187,5 @@ def test_computed_columns_can_be_used(database) -> None:
 
 def test_distinct_rows_have_no_condition(database) -> None:
     policy = "CREATE CONSTRAINT c AS SELECT DISTINCT capacity FROM members CHECK capacity > 1"
-    with pytest.raises(PolicyError, match="DISTINCT is not supported with CHECK"):
+    with pytest.raises(PolicyError, match=r"DISTINCT .* CHECK"):
         Model(database(SHARDS), policy)

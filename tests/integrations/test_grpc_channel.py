@@ -301,13 +301,13 @@ async def test_it_is_used_in_its_block() -> None:
     async with services(1) as (caller, _):
         channel = FollowingChannel(caller, "grpc")
         echo = stub(channel)  # a stub may be made before
-        with pytest.raises(rapid.StateError, match="in its block"):
+        with pytest.raises(rapid.StateError, match="async with"):
             echo("hello")
         async with channel:
             await echo("hello")
-        with pytest.raises(rapid.StateError, match="in its block"):
+        with pytest.raises(rapid.StateError, match="async with"):
             echo("hello")
-        with pytest.raises(rapid.StateError, match="entered once"):
+        with pytest.raises(rapid.StateError, match="twice"):
             await channel.__aenter__()
 
 

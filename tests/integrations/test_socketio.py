@@ -63,10 +63,10 @@ def test_what_cannot_work_is_refused():
     with pytest.raises(rapid.SettingsError, match="use socketio.AsyncServer"):
         socketio.Server(client_manager=RapidManager("members"))
     for arguments, reason in [
-        ({}, "give one of"),
+        ({}, "exactly one"),
         ({"directory": "redis://localhost"}, "no broker"),
         ({"directory": "members", "redis_options": {}}, "redis_options: neither"),
-        ({"directory": "members", "cluster": print}, "excludes"),
+        ({"directory": "members", "cluster": print}, "^cluster: .*directory"),
     ]:
         with pytest.raises(rapid.SettingsError, match=reason):
             RapidManager(**arguments)

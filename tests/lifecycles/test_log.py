@@ -32,7 +32,7 @@ async def test_the_wait_after_an_outage_of_the_name_service_is_logged_once(netwo
     for pod in service.pods:
         _, outage, afterwards = logged(network, "this member's work is blocked", "reason", pod)
         assert "has not listed" in outage
-        assert "has listed this member for less than 14 s" in afterwards
+        assert "less than 14 s" in afterwards
 
 
 @virtual
@@ -42,7 +42,7 @@ async def test_the_remedy_for_a_lost_quorum_is_that_the_platform_drops_the_voter
     await service.lose(host)
     await asyncio.sleep(30)
     (remedy,) = logged(network, "quorum lost", "remedy", survivor)
-    assert "the witness has not listed the missing voters for 14 s" in remedy
+    assert "missing voters for 14 s" in remedy
 
 
 @virtual

@@ -291,9 +291,7 @@ async def test_a_process_that_is_not_listed_says_so(network):
         return ["10.0.0.1:7400"]
 
     address = network.address()
-    with pytest.raises(
-        rapid.JoinError, match=f"lists 10.0.0.1:7400, but not this member's address {address}"
-    ):
+    with pytest.raises(rapid.JoinError, match=f"lists 10.0.0.1:7400, .* {address}"):
         await rapid.Cluster(address, seeds=discovery.witness(others)).start()
 
 
@@ -323,5 +321,5 @@ def test_only_a_plain_provider_can_be_a_witness(provider):
 def test_an_agent_takes_a_witness_only_with_a_provider():
     with pytest.raises(rapid.SettingsError, match="omit state"):
         AgentConfig(listen="127.0.0.1:7400", seed_dns="shop:7400", witness=True, state="file").cluster()
-    with pytest.raises(rapid.SettingsError, match="needs a list of all replicas"):
+    with pytest.raises(rapid.SettingsError, match="all replicas"):
         AgentConfig(listen="127.0.0.1:7400", seeds=("10.0.0.1:7400",), witness=True).cluster()

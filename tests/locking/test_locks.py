@@ -309,7 +309,7 @@ async def test_misuse_is_explained(network):
         ):
             with pytest.raises(rapid.SettingsError, match=f"^{next(iter(arguments))}"):
                 await locks.hold(**{"name": "x"} | arguments).__aenter__()
-        with pytest.raises(rapid.StateError, match="already in locks"):
+        with pytest.raises(rapid.StateError, match="already in"):
             async with rapid.locks(member):
                 pass
         async with locks.hold("\0é\n", timeout="20s"), separate.hold("\0é\n", timeout=1):

@@ -297,7 +297,7 @@ async def test_misuse_is_refused(network):
             peers.publish(bytes(64 * 1024 * 1024 + 1))
         with pytest.raises(rapid.StateError, match="already"):
             await rapid.messages(a, "name").__aenter__()
-    with pytest.raises(rapid.StateError, match="within its block"):
+    with pytest.raises(rapid.StateError, match="inside its context"):
         peers.publish(b"")
 
 

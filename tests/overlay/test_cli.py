@@ -95,11 +95,11 @@ def test_svg_writes_a_drawing_or_names_the_file_that_cannot_be_written(
     [
         ("a:1\nnonsense\n", (), "line 2: invalid address 'nonsense'"),
         ("a:1\n\n# x\nb:99999\n", (), "line 4: invalid port 99999"),
-        ("a:1\n::1:80\n", (), "line 2: invalid address '::1:80': write an IPv6 address"),
+        ("a:1\n::1:80\n", (), "line 2: invalid address '::1:80'"),
         ("a:1\nb:1\na:1\n", ("--json",), "line 3: a:1 is already on line 1"),
         (b"a:1\n\xff:2\n", (), "line 2: not UTF-8"),
-        (THREE, ("--k", "0"), "k: 0 rings"),
-        (THREE, ("--analyse", "--l", "11"), "l: low watermark 11"),
+        (THREE, ("--k", "0"), "k: must be between"),
+        (THREE, ("--analyse", "--l", "11"), "l: the low watermark"),
     ],
 )
 def test_an_error_in_the_input_names_its_line(

@@ -28,7 +28,7 @@ def with_value(*members, seats=()):
     [
         (cluster(A, replace(B, votes=False)), 2, "members that do not vote"),
         (with_value(A, B), 3, "schedules or placement plans"),
-        (cluster(A, PACKED), 4, "very many blocks"),
+        (cluster(A, PACKED), 4, "very many"),
     ],
 )
 def test_a_joiner_is_refused_with_the_feature_and_the_level_that_it_lacks(view, needed, feature):

@@ -61,7 +61,7 @@ async def test_an_agent_shows_why_a_killed_member_was_removed(fleet: Fleet) -> N
     assert "refused" in grounds
     assert grounds <= {"refused", "silent", "reinforced"}
     assert len(removal["rings"]) >= 9
-    with pytest.raises(Refused, match="answer: they are a quorum and need no new cluster"):
+    with pytest.raises(Refused, match="are a quorum"):
         await asyncio.to_thread(remote.post, "/force-new-cluster")
 
 
@@ -118,7 +118,7 @@ async def test_an_agent_that_cannot_join_yet_is_alive_and_not_ready(fleet: Fleet
     assert await get(remote, "/livez") == {"state": "joining", "live": True, "ready": False}
     with pytest.raises(Refused, match="joining"):
         await get(remote, "/readyz")
-    with pytest.raises(Refused, match="the agent has not joined yet"):
+    with pytest.raises(Refused, match="not joined"):
         await asyncio.to_thread(remote.post, "/leave")
     agent.terminate()
     await until(fleet, lambda: agent.ended)

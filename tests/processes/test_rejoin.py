@@ -126,7 +126,7 @@ async def test_an_evicted_agent_that_may_not_rejoin_ends(fleet: Fleet) -> None:
     await until(fleet, lambda: victim.ended)
     assert victim.status == 1
     # the log is written by a thread of its own, before or after that
-    assert any("evicted: the cluster has removed this member" in line for line in victim.last_words)
+    assert any("evicted: the cluster" in line for line in victim.last_words)
     assert [report["rejoining"] for report in victim.events("evicted")] == [False]
     assert victim.reports[-1]["event"] == "evicted"
     assert [agent.size for agent in others] == [3, 3, 3]

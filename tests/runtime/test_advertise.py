@@ -66,9 +66,9 @@ CASES = [
     ("10.2.0.1:0", ["10.1.0.9:1"], "10.2.0.1"),
     ("0.0.0.0:0", [], "10.2.0.1"),
     ("0.0.0.0:0", "late", "10.1.0.1"),
-    ("127.0.0.1:0", ["10.1.0.9:1"], "the seed 10.1.0.9:1 cannot reach the loopback address"),
-    ("0.0.0.0:0", ["127.0.0.1:1", "10.9.0.9:1"], "no seed resolves to an address with a route"),
-    ("0.0.0.0:0", ["me:1"], "no seed resolves to an address with a route"),
+    ("127.0.0.1:0", ["10.1.0.9:1"], "the seed 10.1.0.9:1 cannot reach"),
+    ("0.0.0.0:0", ["127.0.0.1:1", "10.9.0.9:1"], "no seed resolves"),
+    ("0.0.0.0:0", ["me:1"], "no seed resolves"),
 ]
 
 

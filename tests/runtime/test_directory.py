@@ -135,7 +135,7 @@ async def test_a_tilde_is_the_home_and_a_relative_path_is_reported(tmp_path, mon
             flush()
             assert (f"working directory path={tmp_path}/members" in caplog.text) == (path == "members")
     assert [one.name for one in tmp_path.iterdir()] == ["members"]
-    with pytest.raises(rapid.SettingsError, match="no known home"):
+    with pytest.raises(rapid.SettingsError, match="home directory"):
         discovery.directory("~nobody-of-this-name/members")
 
 

@@ -250,8 +250,8 @@ async def test_a_start_that_waits_for_the_expected_number_says_so() -> None:
         second = Cluster(V4, seeds=[first.endpoint], bootstrap_expect=3, settings=settings)
         with capture_logs() as logs:
             starting = asyncio.create_task(second.start())
-            what = "the view holds 2 of the 3 processes expected"
-            await until(lambda: any(log.get("reason") == what for log in logs))
+            what = "2 of the 3"
+            await until(lambda: any(what in str(log.get("reason")) for log in logs))
             third = await member(stack, V4, [first.endpoint])
             assert third.endpoint in await starting
         await second.leave()

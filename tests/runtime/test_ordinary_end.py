@@ -246,7 +246,7 @@ async def test_a_cluster_that_is_let_go_of_says_that_its_member_goes_on() -> Non
     await cluster.start()
     membership = run_of(cluster)
     assert membership is not None
-    with pytest.warns(ResourceWarning, match=f"the member {cluster.endpoint} goes on"):
+    with pytest.warns(ResourceWarning, match=f"{cluster.endpoint} .*garbage-collected"):
         del cluster
     await asyncio.wrap_future(membership.stop())
 

@@ -47,7 +47,7 @@ async def test_a_file_is_read_anew_each_time(tmp_path: Path) -> None:
     [
         (None, "FileNotFoundError: "),
         (b"10.0.0.3:7400\nhalf a li", "seeds, line 2: invalid address 'half'"),
-        (b"10.0.0.3:0\n", "seeds, line 1: invalid seed 10.0.0.3:0: no process can be reached there"),
+        (b"10.0.0.3:0\n", "seeds, line 1: invalid seed 10.0.0.3:0"),
         (b"\xff\xfe\x00", "seeds, line 1: not UTF-16"),
     ],
 )
@@ -163,7 +163,7 @@ def test_srv_without_dnspython_says_what_to_install(monkeypatch: pytest.MonkeyPa
 
 @pytest.mark.parametrize("name", ["a..b", "x" * 64 + ".example"])
 def test_srv_of_what_is_no_name(name: str) -> None:
-    with pytest.raises(rapid.SettingsError, match="is not a valid name in the DNS"):
+    with pytest.raises(rapid.SettingsError, match=r"valid name.*DNS"):
         discovery.srv(name)
 
 
@@ -222,12 +222,12 @@ async def test_a_program_that_hangs_is_killed_with_its_children(tmp_path: Path) 
     provider = discovery.command(["sh", "-c", 'sleep 1000 > "$0" & wait', tmp_path / "held"], timeout=1)
     # the pipe ends only when the child has ended
     held = asyncio.create_task(on_daemon_thread((tmp_path / "held").read_bytes))
-    with pytest.raises(TimeoutError, match="sh did not end within 1 s"):
+    with pytest.raises(TimeoutError, match=r"sh .* within 1 s"):
         await provider()
     assert await held == b""
 
 
 @pytest.mark.parametrize("arguments", ["aws ec2", [], [""], ["echo", 1]])
 def test_a_command_is_a_list_of_words(arguments: Any) -> None:
-    with pytest.raises(rapid.SettingsError, match="expected a list of a program and its arguments"):
+    with pytest.raises(rapid.SettingsError, match="list of a program"):
         discovery.command(arguments)

@@ -176,14 +176,14 @@ class Registry:
         (ConnectionResetError("gone"), "ConnectionResetError: gone"),
         (KeyError("seeds"), "KeyError: 'seeds'"),
         (asyncio.CancelledError(), "CancelledError: "),
-        (None, "EndpointError: invalid seeds None: expected a list"),
+        (None, "EndpointError: invalid seeds None"),
         ([None], "EndpointError: invalid address None: expected HOST:PORT"),
-        ("10.0.0.5:7400", "EndpointError: invalid seeds '10.0.0.5:7400': expected several"),
+        ("10.0.0.5:7400", "EndpointError: invalid seeds '10.0.0.5:7400'"),
         (["10.0.0.5:7400", "nonsense"], "EndpointError: invalid address 'nonsense'"),
-        (["0.0.0.0:7400"], "EndpointError: invalid seed 0.0.0.0:7400: no process can be reached there"),
+        (["0.0.0.0:7400"], "EndpointError: invalid seed 0.0.0.0:7400"),
         (
             [Endpoint("a.example", 0)],
-            "EndpointError: invalid seed a.example:0: no process can be reached there",
+            "EndpointError: invalid seed a.example:0",
         ),
     ],
 )

@@ -97,7 +97,7 @@ def test_a_broken_link_shows_on_both_ends_until_it_is_repaired(printed):
         assert third.status.unreachable == ()
         status, body = health.ready(starved)
         assert (status, body["work_blocked"], body["unreachable"]) == (503, True, [str(grantor.endpoint)])
-        assert f"the grantor, {grantor.endpoint}, has not called" in await take(starved)
+        assert f"the grantor, {grantor.endpoint}," in await take(starved)
         assert [entry.level for entry in logged(network, "a member cannot be reached")] == [
             logging.WARNING
         ] * 2

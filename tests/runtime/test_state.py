@@ -194,15 +194,13 @@ async def test_a_file_that_cannot_be_used_is_an_error_of_start(tmp_path: Path, b
     if blocking:
         start.close()
         start = asyncio.to_thread(rapid.blocking.Cluster(ANY, state=str(path)).start)
-    with pytest.raises(StateFileError, match=f"cannot use the state file {path}: unable to open"):
+    with pytest.raises(StateFileError, match=f"{path}: unable to open"):
         await start
 
 
 async def test_the_state_of_another_address_is_an_error_of_start(tmp_path: Path) -> None:
     write(tmp_path / "state")
-    with pytest.raises(
-        StateFileError, match="it is that of the member at 10.0.0.1:7400, and this one is at 127"
-    ):
+    with pytest.raises(StateFileError, match=r"10.0.0.1:7400, .* 127"):
         await member(ANY, tmp_path / "state")
 
 
@@ -269,9 +267,7 @@ async def test_a_python_without_sqlite_is_an_error_of_start(
 ) -> None:
     monkeypatch.delitem(sys.modules, "rapid.runtime.state_file")
     monkeypatch.setitem(sys.modules, "sqlite3", None)
-    with pytest.raises(
-        StateFileError, match="this Python was built without the module sqlite3; build it again"
-    ):
+    with pytest.raises(StateFileError, match="module sqlite3"):
         await Cluster(ANY, state=tmp_path / "state").start()
     async with Cluster(ANY) as without:
         assert without.view.size == 1
@@ -280,9 +276,7 @@ async def test_a_python_without_sqlite_is_an_error_of_start(
 def test_what_is_no_path() -> None:
     for given in ("", 5, b"state"):
         options: Any = {"state": given}
-        with pytest.raises(
-            rapid.SettingsError, match=f"^state: {given!r} is not a path; give that of a file"
-        ):
+        with pytest.raises(rapid.SettingsError, match=f"^state: .*{given!r}"):
             Cluster(ANY, **options)
 
 

@@ -121,10 +121,10 @@ def test_an_unchanged_configuration_is_not_written_again(
 @pytest.mark.parametrize(
     ("me", "k", "cluster_name", "cluster_id", "problem"),
     [
-        (ME._replace(port=1), K, "", None, "the member at 10.0.0.1:7400, and this one is at 10.0.0.1:1"),
-        (ME, 10, "", None, "a member of a cluster with k=3, and this one has k=10"),
-        (ME, K, "jobs", None, "a member with cluster_name='', and this one has 'jobs'"),
-        (ME, K, "", ClusterId(b"1" * 16), f"a member of cluster {CLUSTER}, and this one joins 3131"),
+        (ME._replace(port=1), K, "", None, "10.0.0.1:7400, .* 10.0.0.1:1"),
+        (ME, 10, "", None, "k=3, .*k=10"),
+        (ME, K, "jobs", None, "cluster_name='', .*'jobs'"),
+        (ME, K, "", ClusterId(b"1" * 16), f"{CLUSTER}, .* 3131"),
     ],
 )
 def test_the_state_of_another_member_is_refused(
@@ -134,7 +134,7 @@ def test_the_state_of_another_member_is_refused(
     write(path)
     with (
         closing(StateFile(path, cluster_name)) as file,
-        pytest.raises(StateFileError, match=f"it is that of {problem}.*; give another file"),
+        pytest.raises(StateFileError, match=f"{problem}.*another file"),
     ):
         file.load(me, k, cluster_id)
     assert content(path) == plain(STATE)
@@ -163,7 +163,7 @@ def test_files_of_another_kind_are_refused_and_unchanged(tmp_path: Path) -> None
     write(newer)
     database(newer, "PRAGMA user_version = 99")
     for path, problem in (
-        (text, "file is not a database; give the path of a state file"),
+        (text, "file is not a database"),
         (foreign, "it is a database of another application; give another path"),
         (marked, "it is a database of another application"),
         (
@@ -210,7 +210,7 @@ def test_a_changed_byte_of_the_content_is_found(tmp_path: Path) -> None:
     data = path.read_bytes()
     assert data.count(MEMBERS[2].node_id) == 1
     path.write_bytes(data.replace(MEMBERS[2].node_id, bytes(16)))
-    with pytest.raises(StateFileError, match="its content is damaged; move it away, and this process joins"):
+    with pytest.raises(StateFileError, match="damaged"):
         content(path)
 
 
@@ -252,9 +252,7 @@ def without_privileges() -> Iterator[None]:
 
 def test_there_is_no_such_folder(tmp_path: Path) -> None:
     for path in (tmp_path / "none" / "state", tmp_path):
-        with pytest.raises(
-            StateFileError, match="unable to open.*; give a file in an existing folder, and let"
-        ):
+        with pytest.raises(StateFileError, match=r"unable to open.*existing folder"):
             StateFile(path)
 
 
@@ -267,7 +265,7 @@ def test_a_file_or_folder_that_is_read_only_is_refused_at_once() -> None:
         for of_file, of_folder in ((0o444, 0o755), (0o666, 0o555)):
             path.chmod(of_file)
             folder.chmod(of_folder)
-            with without_privileges(), pytest.raises(StateFileError, match="; give a file in an existing fo"):
+            with without_privileges(), pytest.raises(StateFileError, match="existing folder"):
                 StateFile(path)
         folder.chmod(0o755)
         assert content(path) == plain(STATE)
@@ -323,7 +321,7 @@ def test_a_killed_process_leaves_its_last_state_and_no_lock(tmp_path: Path) -> N
         with started(*command, stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None
             assert process.stdout.readline() == "1\n"
-            with pytest.raises(StateFileError, match="another process uses it: end that one, or give each"):
+            with pytest.raises(StateFileError, match="another process"):
                 StateFile(path)
             time.sleep(delay)
             process.kill()

@@ -61,7 +61,7 @@ async def test_updates_at_once_all_return_and_the_last_one_decides() -> None:
 
 async def test_the_only_member_cannot_give_up_its_vote() -> None:
     async with Cluster(ANY) as a:
-        with pytest.raises(rapid.StateError, match="the only member of a cluster has to vote"):
+        with pytest.raises(rapid.StateError, match="only member"):
             await a.update(votes=False, metadata={"a": "b"})
         assert a.view.version == 1
         assert (await a.update(metadata={"a": "b"})).version == 2
@@ -96,7 +96,7 @@ async def test_an_update_that_is_not_valid_changes_nothing() -> None:
         with pytest.raises(rapid.MetadataError, match="both must be a str"):
             await a.update(**wrong)
         wrong = {"votes": "no"}
-        with pytest.raises(rapid.SettingsError, match="votes: 'no'; take True or False"):
+        with pytest.raises(rapid.SettingsError, match="votes: expected True or False"):
             await a.update(**wrong)
         assert a.view.version == 1
 
@@ -107,7 +107,7 @@ async def test_an_update_ends_when_the_member_is_closed() -> None:
         await a.wait_for(2)
         await b.close()
         # there is no quorum that could agree
-        with pytest.raises(rapid.WaitTimeout, match="waiting for an agreement on the update"):
+        with pytest.raises(rapid.WaitTimeout, match=r"timed out .* update"):
             await a.update(metadata={"a": "b"}, timeout=0.05)
         update = asyncio.create_task(a.update(metadata={"a": "b"}))
         await asyncio.sleep(0.05)
@@ -121,14 +121,14 @@ async def test_members_of_an_older_version_keep_others_from_updates(monkeypatch:
     async with Cluster(ANY) as a:
         with monkeypatch.context() as older:
             older.setattr("rapid.protocol.node.LEVEL_0_1", 9)
-            with pytest.raises(rapid.StateError, match="install a newer version there first"):
+            with pytest.raises(rapid.StateError, match="newer version"):
                 await a.update(metadata={"a": "b"})
         assert a.status.state.is_ready
         assert (await a.update(metadata={"a": "b"})).version == 2
 
 
 def test_a_process_without_seeds_has_to_vote() -> None:
-    with pytest.raises(rapid.SettingsError, match="votes: a process without seeds starts a cluster"):
+    with pytest.raises(rapid.SettingsError, match=r"^votes: .*without seeds"):
         Cluster(ANY, votes=False)
 
 

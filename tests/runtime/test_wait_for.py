@@ -23,9 +23,7 @@ async def test_it_waits_for_a_view_of_some_size_or_kind() -> None:
             assert b.endpoint in await picky
         with pytest.raises(rapid.WaitTimeout, match=r"waiting for 5 members \(1 present in version 3\)"):
             await a.wait_for(5, timeout=0.01)
-        with pytest.raises(
-            TimeoutError, match="timed out after 0.01 s waiting for 1 member and the predicate"
-        ):
+        with pytest.raises(TimeoutError, match=r"0.01 s .* 1 member .*predicate"):
             await a.wait_for(1, timeout=0.01, predicate=lambda view: False)
         with pytest.raises(TimeoutError, match="^mine$"):
             await a.wait_for(timeout=10, predicate=_that_raises)

@@ -318,7 +318,7 @@ async def job(tick, token):
     ("arguments", "message"),
     [
         ({}, "every: missing"),
-        ({"every": 0.5}, "take 1 s to a year"),
+        ({"every": 0.5}, "1 s and a year"),
         ({"every": float("nan")}, "every"),
         ({"every": "soon"}, "every: 'soon'"),
         ({"every": "*/5 * * * *"}, "pass it as cron="),

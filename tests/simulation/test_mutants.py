@@ -290,7 +290,7 @@ DIRECTED: list[tuple[Mutant, HealthCheckRequest, str]] = [
     (mutants.batch_window_restarts_for_ever, joiners_trickle_in, "nobody was let in"),
     (mutants.history_without_limit, many_come_and_go, "state grows"),
     (mutants.departed_are_remembered, many_come_and_go, "state grows"),
-    (mutants.joiner_keeps_its_node_id, unawares, "I5.* joins again with its removed node id"),
+    (mutants.joiner_keeps_its_node_id, unawares, "I5.* removed node id"),
     (mutants.cut_may_remove_a_majority, partial(all_lost, 12, 12.0), "all were removed|began afresh"),
     (mutants.evicted_process_does_not_reply, partial(alone_evicted, False), "it was not passed on"),
     (mutants.evicted_process_does_not_reply, partial(alone_evicted, True), "it was not passed on"),

@@ -63,7 +63,7 @@ def test_seeds_are_a_count_or_a_range(text, seeds) -> None:
 
 @pytest.mark.parametrize("text", ["0", "-3", "7-5", "many", "1,2", ""])
 def test_other_seeds_are_refused(text) -> None:
-    with pytest.raises(Exception, match="expected a count, or a range"):
+    with pytest.raises(Exception, match=r"count.*range"):
         _parse_seeds(text)
 
 

@@ -68,7 +68,7 @@ async def test_the_user_chooses_victims_and_adds_kinds(network) -> None:
 async def test_a_cluster_that_does_not_recover_fails_the_call(network) -> None:
     *_, c = await network.start(3, rejoin=True)
     network.isolate(c)
-    with pytest.raises(rapid.WaitTimeout, match="not recovered within 20 s: .*m3 is not ready"):
+    with pytest.raises(rapid.WaitTimeout, match=r"within 20 s: .*m3 .*not ready"):
         await network.inject_faults(20, kinds=["jump"], recovery=20)
 
 
@@ -141,7 +141,7 @@ def test_the_report_says_when_faults_are_not_the_cause_or_a_run_does_not_repeat(
 
 @virtual
 async def test_mistakes_are_named(network) -> None:
-    with pytest.raises(rapid.SettingsError, match="there is none"):
+    with pytest.raises(rapid.SettingsError, match="no member"):
         await network.inject_faults(1)
     await network.start(2)
     for options, named in [

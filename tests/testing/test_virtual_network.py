@@ -428,7 +428,7 @@ def test_mistakes_are_named() -> None:
     with pytest.raises(rapid.StateError, match=r"network.run\(main\)"):
         asyncio.run(network.add())
     network.run(main)
-    with pytest.raises(rapid.StateError, match="runs once"):
+    with pytest.raises(rapid.StateError, match="only once"):
         network.run(main)
     with pytest.raises(rapid.SettingsError, match="a parameter network"):
         virtual(tick.__call__)

@@ -163,7 +163,7 @@ def test_random_deployments_keep_saved_state_and_find_a_missing_save() -> None:
     assert count_through_deployments(saves=True) > 30
     with pytest.raises(AssertionError) as failure:
         count_through_deployments(saves=False)
-    assert "it still fails with 1 of its" in failure.value.__notes__[-1]
+    assert "fails with 1 of" in failure.value.__notes__[-1]
     assert "@virtual(seeds=[0])" in failure.value.__notes__[-1]  # seeds=0 would be a count
 
 

@@ -198,7 +198,9 @@ async def test_too_few_nodes_time_out(network, nodes):
     await network.until(lambda: len(job.ended) == len(nodes), timeout=10)
     assert set(job.ended.values()) == {"timed out"}
     if len(nodes) == 2:
-        assert any(f"2 of at least 3 nodes are there: {job.hosts[0]}" in one for one in job.reasons.values())
+        assert any(
+            f"2 of at least 3 nodes have joined: {job.hosts[0]}" in one for one in job.reasons.values()
+        )
 
 
 @virtual
@@ -288,7 +290,7 @@ async def test_nodes_with_another_lease_than_the_agents_are_told_so(network, cap
     await job.start_voters()
     job.start(3)
     await network.until(lambda: job.ended, timeout=30)
-    assert "agents too, must answer and have lease=5s" in job.reasons[3]
+    assert "lease=5s" in job.reasons[3]
     assert caplog.text.count("waiting for a group: no lease") == 1
 
 

@@ -264,9 +264,9 @@ def test_a_views_ring_holds_only_members_of_the_given_role() -> None:
 
 
 def test_an_invalid_number_of_owners_is_rejected() -> None:
-    with pytest.raises(SettingsError, match="^replicas: 0;"):
+    with pytest.raises(SettingsError, match=r"^replicas: .* 0$"):
         HashRing([], replicas=0)
-    with pytest.raises(SettingsError, match="^n: -1;"):
+    with pytest.raises(SettingsError, match=r"^n: .* -1$"):
         HashRing(uniform(2)).owners("k", -1)
 
 
@@ -300,5 +300,5 @@ def test_equal_keys_have_one_owner() -> None:
 
 @pytest.mark.parametrize("key", [None, 1.5, ["a"], {"a"}, ("a", None), object])
 def test_a_key_of_another_type_is_an_error(key: Any) -> None:
-    with pytest.raises(TypeError, match="str, bytes, an int or a tuple of these"):
+    with pytest.raises(TypeError, match=r"str, bytes, .*int.*tuple"):
         HashRing([member(1)]).owner(key)

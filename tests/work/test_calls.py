@@ -109,7 +109,7 @@ def test_a_blocking_singleton_takes_calls_and_hands_off_its_state():
                 second = block(a).__enter__()
                 b.wait_for(predicate=lambda view: a.endpoint in view.offers, timeout=30)
                 assert second.call(b"b", timeout=30) == b"ab"
-            with pytest.raises(rapid.StateError, match="within the block"):
+            with pytest.raises(rapid.StateError, match="inside the context"):
                 first.call(b"")
         assert second.call(b"c", timeout=30) == b"abc"
         second.__exit__(None, None, None)

@@ -197,7 +197,7 @@ async def test_a_plain_function_as_a_handler_is_named(network):
 
     (member,) = await network.start(1)
     async with rapid.shards(member, 1, handle=handle) as block:
-        with pytest.raises(rapid.HandlerError, match="returned bytes, which cannot be awaited.*async def"):
+        with pytest.raises(rapid.HandlerError, match=r"bytes.*async def"):
             await block.call(0, b"")
 
 

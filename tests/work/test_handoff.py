@@ -135,4 +135,4 @@ async def test_the_last_member_says_once_that_its_state_is_dropped(lab):
     assert last.counts == {}, "save has run"
     assert last.cluster.stats["handoffs_failed"] == 8
     warnings = [log["reason"] for log in logs if log["log_level"] == "warning"]
-    assert warnings == ["no other member offers the block"]
+    assert warnings == ["no other member offers this work"]

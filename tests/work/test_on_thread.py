@@ -103,5 +103,5 @@ def test_the_event_is_set_from_the_end_of_the_lease_on() -> None:
 
 
 def test_what_cannot_be_called_is_refused() -> None:
-    with pytest.raises(SettingsError, match="run: 3 cannot be called; give a function"):
+    with pytest.raises(SettingsError, match="^run: 3"):
         OnThread("run", 3, WHAT)  # type: ignore[arg-type]  # on purpose

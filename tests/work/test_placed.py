@@ -204,7 +204,7 @@ async def test_an_answer_that_is_no_mapping_is_refused(stage: Stage, work: Work)
         return ["a"]
 
     stage.tell(change(1))
-    with pytest.raises(SettingsError, match="no mapping"):
+    with pytest.raises(SettingsError, match="a mapping"):
         async with working_on(stage, place, work):
             await asyncio.Event().wait()
 
@@ -212,5 +212,5 @@ async def test_an_answer_that_is_no_mapping_is_refused(stage: Stage, work: Work)
 async def test_a_ring_and_a_placement_are_refused_together(
     stage: Stage, placement: Placement, work: Work
 ) -> None:
-    with pytest.raises(SettingsError, match="either"):
+    with pytest.raises(SettingsError, match="combined with ring"):
         working_on(stage, placement, work, ring=lambda view: view.ring(role="worker"))

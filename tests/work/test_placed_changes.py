@@ -56,5 +56,5 @@ async def test_a_call_to_a_dropped_shard_fails_at_once_and_one_to_a_coming_shard
         await first.block.call(str(c.endpoint), b"")
     assert isinstance(raised.value, rapid.NotExecuted)
     assert network.now == began
-    with pytest.raises(rapid.NotExecuted, match="does not return it"):
+    with pytest.raises(rapid.NotExecuted, match="placement function"):
         await first.block.call("never", b"", timeout=1)

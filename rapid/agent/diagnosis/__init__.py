@@ -97,6 +97,6 @@ def _arrange(found: Iterable[Finding]) -> list[Finding]:
         if seen[finding.code] <= EACH_KIND:
             kept.append(finding)
         elif seen[finding.code] == EACH_KIND + 1:
-            text = f"There are {totals[finding.code] - EACH_KIND} more such cases."
+            text = f"There are {totals[finding.code] - EACH_KIND} more findings of this kind."
             kept.append(Finding(finding.code, finding.is_problem, text))
     return kept

@@ -28,12 +28,12 @@ _FAILURE_REMEDIES = {
         " no TLS, give it neither, and unset RAPID_SECRET. An HTTP port fails in the same way."
     ),
     Failure.CLOSED: "If its process has ended, start it again. If it runs, raise its limit of open files.",
-    Failure.BUSY: "Another client asks it more than ten times a second. Try again.",
+    Failure.BUSY: "Another client requests this member's status more than ten times a second. Try again.",
     Failure.INVALID: "Give the address that the member listens on, not that of an HTTP port.",
 }
 _SAME_TLS = (
-    "Restart the side that is wrong with the other's. During a rotation, finish each step on all members."
-    " Meanwhile each side may run the same exclusive work."
+    "Restart the misconfigured members with the same secret or certificates as the others. During a"
+    " rotation, finish each step on all members. Meanwhile each side may run the same exclusive work."
 )
 _OTHER_TLS_REMEDY = (
     f"Other members accept this command, so compare the secret or certificates there with theirs. {_SAME_TLS}"
@@ -46,7 +46,8 @@ def find_wrong_addresses(facts: Facts) -> Iterator[Finding]:
             continue
         there = facts.failed[own].error if own in facts.failed else "another process answers"
         text = (
-            f"The member at {answer.address} advertises {own}, where this command does not find it: {there}."
+            f"The member at {answer.address} advertises {own}, but this command cannot reach it there:"
+            f" {there}."
         )
         if report["state"] == "healthy" and report["size"] > 1:
             yield Finding("other_address", False, f"{text} The other members do reach it there.")
@@ -69,7 +70,8 @@ def find_tls_problems(facts: Facts) -> Iterator[Finding]:
             me = report["endpoint"]
             text = f"{me} cannot use its new secret or certificates, and keeps the previous ones: {reason}."
             remedy = (
-                "Repair the file there. The member reads it by itself, and would not start with this one."
+                "Repair the file on that member. It is reloaded automatically, but a restart would fail"
+                " until then."
             )
             yield Finding("certificates_rejected", True, text, remedy, [me], [me])
     for (peer, reason), reports in diallers.items():
@@ -126,7 +128,10 @@ def find_broken_links(facts: Facts) -> Iterator[Finding]:
         error = f"({link['reason']}, for {format_span(link['seconds'])}), although the processes run."
         if direction == "both":
             text = f"{hub} cannot connect to {others}, nor the other way round {error}"
-            remedy = "Check the firewalls and routes between them. Dropping one direction is enough for this."
+            remedy = (
+                "Check the firewalls and routes between them. Packet loss in one direction is enough to"
+                " cause this."
+            )
         else:
             source, target = (hub, others) if direction == "out" else (others, hub)
             text = f"{source} cannot connect to {target} {error}"
@@ -154,7 +159,10 @@ def find_refused_joiners(facts: Facts) -> Iterator[Finding]:
         by, age = list_some(sorted({member for member, _ in rows}, key=natural)), format_span(last["age"])
         text = f"The joiner {joiner} was refused by {by}, last {age} ago: {last['reason']}."
         if last["observer"] is None:
-            remedy = "Give the joiner the cluster's value, or other seeds if it belongs to another service."
+            remedy = (
+                "Give the joiner the same setting as the cluster, or other seeds if it belongs to another"
+                " service."
+            )
         elif "health check" in last["reason"]:
             remedy = "Find out why it fails the application's health check."
         elif source is not None and source != joiner.rpartition(":")[0].strip("[]"):

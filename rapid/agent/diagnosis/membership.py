@@ -48,7 +48,10 @@ def _describe_clusters(sides: list[list[Report]]) -> Finding:
     text = f"There are {len(sides)} clusters: {listed}."
     restart = advise_restart(moved, kept[0]["endpoint"])
     if len({side[0]["cluster_name"] for side in sides}) == len(sides):
-        remedy = f"Their names keep them apart. If they are one service, {restart}, and its cluster_name."
+        remedy = (
+            f"They do not merge because their cluster names differ. If they are one service, {restart}, and"
+            " its cluster_name."
+        )
         return Finding("several_clusters", True, text, remedy, list_addresses(moved))
     if rival := next((report["outranked_by"] for report in moved if report["outranked_by"]), None):
         text += f" {rival[:8]} ranks higher, so the others do no exclusive work."
@@ -90,11 +93,13 @@ def find_lost_quorums(facts: Facts) -> Iterator[Finding]:
             )
         if others := [it for it in reports if it["state"] == "healthy" and it["version"] > newest["version"]]:
             remedy = (
-                f"The majority goes on, with {name_some(others)}. Repair the network to it. Force nothing."
+                f"The majority is still working, and includes {name_some(others)}. Repair the network to it."
+                " Do not force a new cluster."
             )
         elif 2 * len(running) > newest["voters"]:
             remedy = (
-                "Enough voters run: repair the network between them, or relieve their hosts. Force nothing."
+                "Enough voters are running: repair the network between them, or reduce the load on their"
+                " hosts. Do not force a new cluster."
             )
         else:
             survivors = [report for report in facts.reports if report["cluster_id"] == cluster_id]
@@ -105,15 +110,16 @@ def find_lost_quorums(facts: Facts) -> Iterator[Finding]:
 
 
 def _advise_survivors(survivors: list[Report]) -> str:
-    new_id = "the cluster gets a new id: tell each resource that checks fencing tokens."
+    new_id = "the cluster gets a new id: update each resource that checks fencing tokens."
     if any(report["witness"] for report in survivors):
         return (
-            "Repair the network to the missing voters, or delete their replicas on the platform. Force"
-            f" nothing. Once the witness no longer lists those, the survivors continue, and {new_id}"
+            "Repair the network to the missing voters, or delete their replicas on the platform. Do not"
+            " force a new cluster. Once the witness no longer lists those voters, the survivors continue,"
+            f" and {new_id}"
         )
     return (
         "Start all missing voters again at the same addresses, with their state files if they had any, or"
-        f" repair the network to them. Only if they have ended for good, {advise_new_cluster(survivors)}."
+        f" repair the network to them. Only if they are permanently lost, {advise_new_cluster(survivors)}."
         f" Unless the voters still run or return with their state files, {new_id}"
     )
 
@@ -136,7 +142,13 @@ def find_failures(facts: Facts) -> Iterator[Finding]:
         if evicted:
             text += f" It says: {evicted[0]['reason']}."
         remedy = _FLAPPING_REMEDIES.get(reason, _SILENCE_REMEDY)
-        yield Finding("flapping", True, text, f"{remedy} This finding ends ten minutes later.", [address])
+        yield Finding(
+            "flapping",
+            True,
+            text,
+            f"{remedy} This finding disappears ten minutes after the last removal.",
+            [address],
+        )
     if once:
         text = f"Removed as failed in the last ten minutes: {list_some(once.values())}."
         yield Finding("failed", False, text, suspects=list(once))
@@ -156,7 +168,9 @@ def find_outsiders(facts: Facts) -> Iterator[Finding]:
         elif (name := reports[0]["cluster_name"]) not in services:
             remedy += _advise_without_cluster([it for it in facts.reports if it["cluster_name"] == name])
         elif name not in working:
-            remedy = "Restore the quorum first, because nobody is admitted without it. Keep this one running."
+            remedy = (
+                "Restore the quorum first, because no process can join without it. Keep this process running."
+            )
         text = f"Outside the view, and {state}: {name_some(reports)}. The reason: {reason}."
         is_lasting = any(it["evictions"] or (it["uptime"] > YOUNG and state != "closed") for it in reports)
         addresses = list_addresses(reports)
@@ -167,11 +181,11 @@ def _advise_without_cluster(outsiders: list[Report]) -> str:
     if any(report["witness"] for report in outsiders):
         return " The witness must list it."
     if evicted := [report for report in outsiders if report["state"] == "evicted"]:
-        return f" Only if its cluster has ended for good, {advise_new_cluster(evicted)}."
+        return f" Only if its cluster is permanently lost, {advise_new_cluster(evicted)}."
     founder = max(outsiders, key=lambda report: report["votes"])["endpoint"]
     return (
         " If no cluster runs, start the first seed, which founds one, or as many processes as"
-        " bootstrap_expect says. If the first seed is gone for good,"
+        " bootstrap_expect says. If the first seed is permanently lost,"
         f" {advise_restart(outsiders, founder)}; it must vote."
     )
 
@@ -213,8 +227,11 @@ def find_differences(facts: Facts) -> Iterator[Finding]:
     if differing := [report for report in facts.reports if report["health_check_differs"]]:
         odd = max(differing, key=lambda report: len(report["health_check_differs"]))
         text = (
-            f"{odd['endpoint']} differs from {list_some(odd['health_check_differs'])} in having a"
-            " health_check, so a member that fails it may stay."
+            f"Either {odd['endpoint']} or {list_some(odd['health_check_differs'])} lacks a health_check, so"
+            " a member that fails the check may stay in the view."
         )
-        remedy = "Give health_check to all members or to none. A self_check needs nothing from the others."
+        remedy = (
+            "Give health_check to all members or to none. A self_check also works when only some members"
+            " have one."
+        )
         yield Finding("health_check_differs", False, text, remedy)

@@ -19,11 +19,12 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
         me, reason = report["endpoint"], report["reason"]
         if report["hung"]:
             remedy = (
-                "Find the call that blocks its event loop in a stack dump, as py-spy takes it, or restart it."
+                "Use a stack dump, such as from py-spy, to find the call that blocks its event loop, or"
+                " restart it."
             )
             text = f"The application on {me} hangs: {reason}."
             if stalled := [title(block) for block in report["work"] if block["hung"] and block["owned"]]:
-                text += f" Its items of {list_some(stalled)} run nowhere unless the block has move_when_hung."
+                text += f" Its items of {list_some(stalled)} run nowhere unless you pass move_when_hung."
                 remedy += " With move_when_hung=True, a singleton or shards move to other members."
             yield Finding("hung", True, text, remedy, [me])
         elif report["sick"]:
@@ -35,7 +36,7 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
         elif not report["work_blocked"] and not report["outranked_by"]:
             yield Finding("work_blocked", True, f"{me}: {reason}.", "Read the log there.", [me])
         elif not (report["outranked_by"] and len(facts.clusters) > 1):
-            remedy = "Repair its links to the members that this names."
+            remedy = "Repair its links to the members listed above."
             if report["witness"] and "witness" in reason:
                 remedy = (
                     "Check that it can ask the platform, and that the platform lists it. Delete listed"
@@ -55,12 +56,12 @@ def find_idle_items(facts: Facts) -> Iterator[Finding]:
             if block["failing"]:
                 failing[title(block)].append(report)
     for name, count in unassigned.items():
-        remedy = "Start a member that is eligible for them: check the block's `ring`, `where` or placement."
+        remedy = "Start a member that is eligible for them: check the `ring`, `where` or placement."
         yield Finding("no_worker", True, f"Items of {name} without a worker: {count}.", remedy, (), [name])
     for name, reports in failing.items():
         text, remedy = (
             f"Items of {name} fail on {name_some(reports)}.",
-            "Read the log there. They are retried.",
+            "Read the logs of those members. The items are retried automatically.",
         )
         yield Finding("work_fails", True, text, remedy, list_addresses(reports))
 
@@ -78,7 +79,7 @@ def find_stuck_locks(facts: Facts, stuck_after: float) -> Iterator[Finding]:
         locks[claim["cluster_id"], claim["block"], claim["name"]][side].append(claim)
     for (_, block, name), (holders, waiters) in locks.items():
         text = f"The lock {name!r}" + f" of the block {block!r}" * bool(block)
-        text += f" is held by {_list_claims(holders)}" if holders else " has no holder that is known"
+        text += f" is held by {_list_claims(holders)}" if holders else " has no known holder"
         text += f"; waiting: {_list_claims(waiters)}." if waiters else "."
         is_full = bool(waiters) and len(holders) >= waiters[0]["limit"]
         if is_full and holders[-1]["seconds"] >= stuck_after:
@@ -88,9 +89,7 @@ def find_stuck_locks(facts: Facts, stuck_after: float) -> Iterator[Finding]:
         elif holders and holders[0]["seconds"] >= stuck_after * (NOTED if waiters else 1):
             yield Finding("lock", False, text)
         elif not holders and (first := waiters[0])["seconds"] >= stuck_after:
-            remedy = (
-                f"Mend the other problems first: the grantor, {first['grantor']}, must reach all members."
-            )
+            remedy = f"Fix the other problems first: the grantor, {first['grantor']}, must reach all members."
             # between two holders a busy lock has none, but the head of its queue changes
             head = f"{block} {name} {first['endpoint']} {first['since']}"
             yield Finding("stuck_lock", True, text, remedy, (), [head])

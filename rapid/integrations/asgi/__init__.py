@@ -173,20 +173,24 @@ class ShardMiddleware:
         self._app = app
         require_bool("legacy_keys", legacy_keys)
         self._key = path_key(key, self._find_routes, legacy=legacy_keys) if isinstance(key, str) else key
-        require_callable("key", self._key, "a path such as '/tenants/{tenant}', or a function of the scope")
+        require_callable(
+            "key", self._key, "a path such as '/tenants/{tenant}', or a function that takes the ASGI scope"
+        )
         self._is_stream = stream
         if stream is not None:
-            require_callable("stream", stream, "a function of the scope")
+            require_callable("stream", stream, "a function that takes the ASGI scope")
         for field, function in (("key", key), ("stream", stream)):
             if inspect.iscoroutinefunction(function):
-                raise SettingsError(field, f"{function!r} is async; give a plain function of the scope")
+                raise SettingsError(
+                    field, f"{function!r} is async; give a plain function that takes the ASGI scope"
+                )
         require_bool("redirect", redirect)
         timeout = require_seconds("timeout", timeout)
         if not timeout > 0:
-            raise SettingsError("timeout", f"{timeout} s; take more than 0")
+            raise SettingsError("timeout", f"must be greater than 0, got {timeout} s")
         require_whole("body_limit", body_limit, 0, _BODY_LIMIT)
         if application is not None and not (isinstance(application, str) and application):
-            raise SettingsError("application", f"{application!r} is not a name; give some text")
+            raise SettingsError("application", f"expected a non-empty string, got {application!r}")
         self._application = application
         self._key_prefix = key.partition("{")[0] if isinstance(key, str) else ""
         self._shards = shards
@@ -393,9 +397,7 @@ class ShardMiddleware:
                         await self._forward(shard, scope, receive, send, max(deadline - loop.time(), pause))
                     if answer != FULL:
                         return
-                    self._warn(
-                        owner, f"it serves {FORWARDED_LIMIT} connections of others, which is the limit"
-                    )
+                    self._warn(owner, f"it has reached its limit of {FORWARDED_LIMIT} forwarded connections")
                     break
                 except NotExecuted as error:
                     if isinstance(error, ServiceAbsent) and owner.node_id.level < LEVEL_0_3:

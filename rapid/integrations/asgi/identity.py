@@ -59,9 +59,10 @@ async def claim(stack: AsyncExitStack, cluster: rapid.Cluster, name: str, marks:
         own.close()
     raise SettingsError(
         "cluster_name",
-        f"another application runs the block {name!r} in the directory {setup.directory}, and would serve "
-        f"this one's requests: it has {rivals[0]!r:.200}, and this one {marks!r:.200}; give each its own "
-        "cluster_name, or, if this is a new version of that one, pass application='NAME' to ShardMiddleware",
+        f"another application runs the shards {name!r} in the directory {setup.directory}, and would serve"
+        f" this one's requests: it has {rivals[0]!r:.200}, and this one {marks!r:.200}; give each its own"
+        " cluster_name, or, if this is a new version of that application, pass application='NAME' to"
+        " ShardMiddleware",
     )
 
 

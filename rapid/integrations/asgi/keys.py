@@ -39,11 +39,13 @@ def path_key(
     parts = re.fullmatch(r"(/[^{}]*)\{(\w+)(?::(\w+))?\}([^{}]*)", template)
     if parts is None:
         raise SettingsError(
-            "key", f"{template!r} is not a path with one placeholder, as '/tenants/{{tenant}}'"
+            "key", f"expected a path with one placeholder, such as '/tenants/{{tenant}}', got {template!r}"
         )
     before, name, converter, after = parts.groups()
     if converter is not None and converter not in _CONVERTERS:
-        raise SettingsError("key", f"unknown converter {converter!r}; take one of {', '.join(_CONVERTERS)}")
+        raise SettingsError(
+            "key", f"unknown converter {converter!r}; expected one of {', '.join(_CONVERTERS)}"
+        )
     pattern = re.compile(f"{re.escape(before)}([^/]+){re.escape(after.rstrip('/'))}(?:/|$)")
 
     def key(scope: Scope) -> str | None:

@@ -215,8 +215,8 @@ class Contacts:
         problems = ""
         if self.untrusted is not None:
             problems += (
-                f"; {self.untrusted} probes {me.endpoint}, but no seed is known to be in its cluster: "
-                "where this process belongs there, name it as a seed, or use cluster_name"
+                f"; {self.untrusted} probes {me.endpoint}, but no seed is known to be in its cluster: if"
+                " this process should join that cluster, list that member as a seed, or use cluster_name"
             )
         if self._remembered is not None and self.is_first_seed:
             problems += (

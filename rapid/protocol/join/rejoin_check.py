@@ -168,7 +168,7 @@ class RejoinCheck:
         if not self._chosen:
             return "no seed and no other member is known"
         if not self._answers:
-            return f"none of these answers: {asked}"
+            return f"none of these addresses answers: {asked}"
         answered, sent = sum(self._answers.values()), ROUNDS * len(self._answers)
         who = ", ".join(map(str, self._answers))
-        return f"only {answered} of {sent} probes to {who} were answered, too few for a member"
+        return f"only {answered} of {sent} probes to {who} were answered, which is too few to rejoin"

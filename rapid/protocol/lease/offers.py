@@ -108,7 +108,9 @@ def pack_offers(offers: Iterable[Offer]) -> str:
         packed = base64.b85encode(zlib.compress(rows)).decode()
         if len(rows) <= UNPACKED_LIMIT and len(packed) <= PACKED_LIMIT:
             return packed
-    raise MetadataError(f"{len(offers)} blocks take {len(packed)} bytes, and the limit is {PACKED_LIMIT}")
+    raise MetadataError(
+        f"announcing {len(offers)} contexts needs {len(packed)} bytes, and the limit is {PACKED_LIMIT}"
+    )
 
 
 def has_offers(member: Member) -> bool:

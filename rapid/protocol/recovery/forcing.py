@@ -107,9 +107,9 @@ class Forcing:
         roll, old = self.roll, self.roll.configuration
         if (other := self._member_elsewhere) is not None:
             return (
-                f"{other.sender} is a member of cluster {other.cluster_id}, which has {other.size}: this "
-                "process was evicted and joins that by itself; where it has no quorum either, force a new "
-                "cluster there"
+                f"{other.sender} is a member of cluster {other.cluster_id}, which has size {other.size}:"
+                " this process was evicted and will rejoin that cluster automatically; if that cluster has"
+                " no quorum either, force a new cluster there"
             )
         if self.peers is None and roll.has_quorum:
             return (

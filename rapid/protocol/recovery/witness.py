@@ -90,7 +90,8 @@ class Witness:
             return f"a look-up has failed or omitted this member in the last {listing.wait:g} s"
         if not listing.is_informed:
             return (
-                f"the witness has listed this member for less than {listing.wait:g} s; others may still work"
+                f"the witness has listed this member for less than {listing.wait:g} s; another cluster may"
+                " still be running exclusive work"
             )
         silent = ", ".join(map(str, self._find_unaccounted(now)[:NAMED]))
         return f"the witness has listed replicas that do not answer: {silent}" if silent else None

@@ -182,7 +182,7 @@ def on_arrival(parts: Parts, state: Membership, move: Move, snapshot: Snapshot, 
             complete_move(parts, state, now)
     else:
         announce(context.me, move.member.node_id, theirs, context.outbox)
-        fail_move(parts, state, "this cluster no longer yields to it", now)
+        fail_move(parts, state, "this cluster no longer has to merge into the other one", now)
 
 
 # -- its own cluster

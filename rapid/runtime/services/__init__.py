@@ -158,7 +158,5 @@ def services_of(cluster: object) -> Services:
     """Return the services of a :class:`rapid.Cluster`; raise :class:`SettingsError` for anything else."""
     services: Services | None = getattr(cluster, "_services", None)
     if services is None:
-        raise SettingsError(
-            "cluster", f"{cluster!r} is not a rapid.Cluster; for threads use the blocks of rapid.blocking"
-        )
+        raise SettingsError("cluster", f"{cluster!r} is not a rapid.Cluster; for threads use rapid.blocking")
     return services

@@ -68,7 +68,9 @@ class Lease:
     def check(self) -> None:
         """Raise :class:`LeaseLost` unless the lease is valid now."""
         if not self.valid:
-            raise LeaseLost("the lease has ended, and another member may do the same work: stop here")
+            raise LeaseLost(
+                "the lease has ended, and another member may take over; stop the exclusive work now"
+            )
 
     async def lost(self) -> None:
         """Return when the lease is not valid."""

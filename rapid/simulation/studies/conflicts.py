@@ -90,23 +90,25 @@ class ConflictStudy:
 
     def __post_init__(self) -> None:
         if self.nodes < 2:
-            raise ScenarioError("nodes", f"{self.nodes} members; take at least 2")
+            raise ScenarioError("nodes", f"must be at least 2, got {self.nodes} members")
         if not 1 <= self.k <= 32:
-            raise ScenarioError("k", f"{self.k} rings; take 1 to 32")
+            raise ScenarioError("k", f"must be between 1 and 32, got {self.k} rings")
         for name in ("h", "l", "failed"):
             if not getattr(self, name):
-                raise ScenarioError(name, "no value to try")
+                raise ScenarioError(name, "expected at least one value")
         for h in self.h:
             if not 1 <= h <= self.k:
-                raise ScenarioError("h", f"high watermark {h} is not within 1 to k={self.k}")
+                raise ScenarioError("h", f"the high watermark must be between 1 and k={self.k}, got {h}")
         for low in self.l:
             if not 1 <= low <= min(self.h):
-                raise ScenarioError("l", f"low watermark {low} is not within 1 to h={min(self.h)}")
+                raise ScenarioError(
+                    "l", f"the low watermark must be between 1 and h={min(self.h)}, got {low}"
+                )
         for failed in self.failed:
             if not 1 <= failed < self.nodes:
                 raise ScenarioError("failed", f"{failed} of {self.nodes} members")
         if self.repetitions < 1:
-            raise ScenarioError("repetitions", f"{self.repetitions}; take at least 1")
+            raise ScenarioError("repetitions", f"must be at least 1, got {self.repetitions}")
 
     @property
     def settings(self) -> list[tuple[int, int]]:

@@ -116,11 +116,11 @@ class CostStudy:
 
     def __post_init__(self) -> None:
         if not self.nodes:
-            raise ScenarioError("nodes", "no size to try")
+            raise ScenarioError("nodes", "expected at least one size")
         for nodes in self.nodes:
             if nodes < 3:
                 raise ScenarioError(
-                    "nodes", f"{nodes} members; take at least 3, so that two can agree on a crash"
+                    "nodes", f"must be at least 3, so that two can agree on a crash; got {nodes} members"
                 )
 
     def parts(self) -> list[int]:

@@ -42,10 +42,10 @@ class GrowthStudy:
 
     def __post_init__(self) -> None:
         if len(set(self.nodes)) < 2:
-            raise ScenarioError("nodes", "fewer than two sizes; take at least two to compare")
+            raise ScenarioError("nodes", "expected at least two sizes to compare")
         for nodes in self.nodes:
             if nodes < 2:
-                raise ScenarioError("nodes", f"{nodes} members; take at least 2")
+                raise ScenarioError("nodes", f"must be at least 2, got {nodes} members")
 
     def parts(self) -> list[int]:
         """Return the sizes, the most expensive first, so that parallel processes finish together."""

@@ -54,16 +54,17 @@ class LoadStudy:
 
     def __post_init__(self) -> None:
         if self.per_core < 1:
-            raise ScenarioError("per_core", f"{self.per_core} members; take at least 1")
+            raise ScenarioError("per_core", f"must be at least 1, got {self.per_core} members")
         if self.crashed < 1:
-            raise ScenarioError("crashed", f"{self.crashed} members; take at least 1")
+            raise ScenarioError("crashed", f"must be at least 1, got {self.crashed} members")
         if self.seeds < 1:
-            raise ScenarioError("seeds", f"{self.seeds} members; take at least 1")
+            raise ScenarioError("seeds", f"must be at least 1, got {self.seeds} members")
         for nodes in self.nodes:
             least = max(2 * self.crashed, self.seeds, *self.voters) + 1
             if nodes < least:
                 raise ScenarioError(
-                    "nodes", f"{nodes} members; take at least {least}, so that a majority of them stays"
+                    "nodes",
+                    f"must be at least {least}, so that a majority of them stays; got {nodes} members",
                 )
 
     def parts(self) -> list[Part]:

@@ -50,14 +50,14 @@ class SpectrumStudy:
 
     def __post_init__(self) -> None:
         if not self.nodes:
-            raise ScenarioError("nodes", "no size to try")
+            raise ScenarioError("nodes", "expected at least one size")
         for nodes in self.nodes:
             if nodes < 2:
-                raise ScenarioError("nodes", f"{nodes} members; take at least 2")
+                raise ScenarioError("nodes", f"must be at least 2, got {nodes} members")
         if not 1 <= self.k <= 32:
-            raise ScenarioError("k", f"{self.k} rings; take 1 to 32")
+            raise ScenarioError("k", f"must be between 1 and 32, got {self.k} rings")
         if self.clusters < 1:
-            raise ScenarioError("clusters", f"{self.clusters}; take at least 1")
+            raise ScenarioError("clusters", f"must be at least 1, got {self.clusters}")
 
     def parts(self) -> list[Part]:
         """Return the parts, the most expensive first, so that parallel processes finish together."""

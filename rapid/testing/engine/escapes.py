@@ -32,8 +32,8 @@ _REMEDIES = {
 _INLINE = "pass inline_threads=True to call the function on the event loop"
 _THREADS = {
     "rapid.testing.engine.inline": ("a call within an inline function", "make the function async"),
-    "rapid.blocking": ("rapid.blocking", "use rapid.Cluster and its async blocks"),
-    "rapid.work.on_thread": ("a plain function of a block", "make it async"),
+    "rapid.blocking": ("rapid.blocking", "use rapid.Cluster and its async contexts"),
+    "rapid.work.on_thread": ("a non-async callback", "make it async"),
     "rapid.discovery": ("this seed provider", "give a list of addresses, or an async function"),
     "rapid.transport.resolver": ("a host name", "use the addresses of network.address()"),
     "rapid.declarative": ("rapid.declarative", "use rapid.shards in its place"),

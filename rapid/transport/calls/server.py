@@ -79,7 +79,7 @@ class CallServer:
                 verify_client(context, sender)
         except WireError:
             stats["malformed:call"] += 1
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the caller did not name itself")
+            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the caller did not identify itself")
         except IdentityError as error:
             stats["rejected:certificate_identity"] += 1
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))

@@ -166,7 +166,7 @@ async def test_a_signal_that_misses_the_command_is_passed_on(programs):
         (["--name", "", "--", "true"], 2, "--name is empty"),
         (["--shards", "0", "--", "true"], 2, "0 shards: expected 1 to"),
         (["--shards", "a,a", "--", "true"], 2, "names a shard twice"),
-        (["--grace", "soon", "--", "true"], 2, "'soon': expected a number of seconds, or a duration"),
+        (["--grace", "soon", "--", "true"], 2, "'soon': expected a number"),
         (["--grace", "1h", "--", "true"], 2, "'1h': expected 0 to 3000 seconds"),
     ],
 )

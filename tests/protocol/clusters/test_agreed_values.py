@@ -174,7 +174,7 @@ def test_an_older_version_never_shares_a_view_with_values(delay):
     assert (view.size, len(view.values)) in ((3, 1), (4, 0))
     if view.values:
         [failure] = [e for _, e in world.processes_of("old:7400")[-1].events if isinstance(e, JoinFailed)]
-        assert "needs level 3; install a newer version" in failure.reason
+        assert "needs level 3" in failure.reason
 
 
 def test_a_cut_with_a_stale_write_or_an_older_joiner_is_refused():

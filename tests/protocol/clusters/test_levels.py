@@ -137,4 +137,4 @@ def test_no_view_has_packed_offers_and_a_member_that_cannot_read_them(head_start
         [failed] = [
             event for _, event in world.hosts[-1].processes[0].events if isinstance(event, JoinFailed)
         ]
-        assert "very many blocks" in failed.reason
+        assert "very many" in failed.reason

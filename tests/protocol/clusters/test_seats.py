@@ -82,7 +82,7 @@ def test_a_seat_asks_the_voters_for_its_return_once_its_links_are_good():
     run(process, 10.0)
     assert not process.sent(ObserveRequest)
     [delayed] = process.events(JoinDelayed)
-    assert delayed.reason.startswith("this voter has kept its seat, but none of these answers")
+    assert delayed.reason.startswith("this voter has kept its seat, but none")
     process.run_answered(20.0)
     due = process.node._parts.state.seat.due
     run(process, due + 2.0)

@@ -158,7 +158,7 @@ def test_a_release_is_refused_with_the_reason() -> None:
     world.run(5.0)
     with pytest.raises(StateError, match="v1:7400 has no seat; .*v2:7400"):
         release(world, voters[0], voters[1])
-    with pytest.raises(StateError, match="does not vote: release the seat at one of v"):
+    with pytest.raises(StateError, match=r"does not vote: .* one of v"):
         release(world, workers[0], voters[2])
     world.crash(voters[1])
     world.run(30.0)

@@ -170,7 +170,7 @@ def test_the_problems_of_a_joiner_are_put_in_words() -> None:
     mine.on_probed(at(9), HERE, is_wanted=False, as_seed=False)
     assert mine.problems(ME) == (
         f"; {at(9)} probes {at(0)}, but no seed is known to be in its cluster: "
-        "where this process belongs there, name it as a seed, or use cluster_name"
+        "if this process should join that cluster, list that member as a seed, or use cluster_name"
     )
 
 

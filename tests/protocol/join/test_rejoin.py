@@ -200,7 +200,7 @@ def test_an_evicted_process_reports_that_nobody_answers() -> None:
     world, [life] = stranded(1)
     world.run(30.0)
     reason = delays(life)[-1][1].reason
-    assert reason.startswith("none of these answers: ")
+    assert reason.startswith("none of")
     assert "m0:7400" in reason
 
 
@@ -210,7 +210,7 @@ def test_an_evicted_process_reports_that_its_links_are_bad() -> None:
     until_it_is_out(world)
     world.run(60.0)
     [reason, *_] = [event.reason for _, event in delays(world.processes_of(BAD)[0])]
-    assert "were answered, too few for a member" in reason
+    assert "too few" in reason
 
 
 def test_one_that_knows_nobody_says_so() -> None:

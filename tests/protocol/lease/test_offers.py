@@ -130,7 +130,7 @@ def test_a_name_is_shortened_once_and_only_when_it_is_long():
 
 
 def test_too_many_offers_are_refused():
-    with pytest.raises(MetadataError, match=r"^4000 blocks take \d+ bytes, and the limit is 32768$"):
+    with pytest.raises(MetadataError, match=r"4000 .* \d+ bytes.* 32768$"):
         pack_offers(named(4000, 32))
     with pytest.raises(MetadataError, match="the limit is 32768"):
         checked_metadata({PACKED_OFFERS: "x" * (PACKED_LIMIT + 1)})

@@ -74,7 +74,7 @@ class Replica:
     @property
     def is_cleared(self):
         """Whether it would grant leases, once its cluster has recorded a gap."""
-        self.context.absence._withdraw_gap()
+        self.context.absence._withdraw_era()
         return self.witness.is_cleared(self.now)
 
     @property
@@ -105,7 +105,7 @@ def test_a_census_needs_the_whole_wait_and_every_address():
     me.hears(A)
     me.hears(B)
     assert not me.is_cleared
-    assert me.obstacle == "the witness has listed this member for less than 10 s; others may still work"
+    assert "less than 10 s" in me.obstacle
     me.lists(A, B)
     assert me.obstacle == f"the witness has listed replicas that do not answer: {A}, {B}"
     me.hears(A)

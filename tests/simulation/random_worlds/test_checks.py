@@ -93,7 +93,7 @@ def test_a_member_that_ends_without_a_word_to_its_application_is_found(
     EndNotifications(world)
     process = world.processes_of(M4)[-1]
     transitions.close(process.node._parts, JoinFailed("nobody wants it"), process.clock(world.now))
-    with pytest.raises(InvariantViolation, match=r"end: m4:7400#1 was a member and ends \(nobody wants it\)"):
+    with pytest.raises(InvariantViolation, match=r"end: m4:7400#1 .*\(nobody wants it\)"):
         world.run(2.0)
 
 

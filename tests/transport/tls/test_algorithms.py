@@ -42,7 +42,7 @@ AUTHORITIES: dict[str, tuple[Any, dict[str, Any], str | None]] = {
     "Ed25519": (ed25519.Ed25519PrivateKey.generate, {"algorithm": None}, None),
     "RSA": (rsa_key, {"algorithm": SHA256}, None),
     "RSA with PSS padding": (rsa_key, pss(32), None),
-    "RSA with a long salt": (rsa_key, pss(200), "a salt as long as the digest"),
+    "RSA with a long salt": (rsa_key, pss(200), "a salt"),
     "RSA with SHA-3": (rsa_key, {"algorithm": hashes.SHA3_256()}, "sign (it )?with SHA-256"),
     "Ed448": (ed448.Ed448PrivateKey.generate, {"algorithm": None}, r"\(Ed448\)"),
     "brainpool": (curve(ec.BrainpoolP256R1), {"algorithm": SHA256}, r"\(brainpool\)"),

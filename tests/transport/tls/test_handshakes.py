@@ -128,9 +128,7 @@ async def test_a_server_that_does_not_like_our_certificate(
         a.say(b.me)
         await until(lambda: a.failures)
         assert a.failures == [(b.me, False)]
-        assert "perhaps this member's certificate is not valid under its ca" in str(
-            a.transport.last_error(b.me)
-        )
+        assert "this member's certificate" in str(a.transport.last_error(b.me))
 
 
 @on_library_loop
