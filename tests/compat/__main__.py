@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import subprocess
 import sys
 from pathlib import Path
@@ -83,4 +84,5 @@ def try_dependencies(options: argparse.Namespace) -> None:
 
 
 if __name__ == "__main__":
+    gc.set_threshold(50_000)  # pruning holds the syntax trees of all tests of a release
     main()

@@ -1,8 +1,11 @@
 """The conftest.py above the tests of a release."""
 
+import gc
 import sys
 
 import pytest
+
+gc.set_threshold(50_000)  # saves time, as in the conftest.py of our own tests
 
 
 @pytest.fixture(autouse=True)

@@ -7,6 +7,7 @@ imports from the module that defined it is imported from its public path instead
 
 import ast
 import re
+from itertools import accumulate
 
 from tests.release.surface.python import DOCUMENTED, MODULES
 
@@ -157,7 +158,7 @@ class _Uses:
             ):
                 self.fixtures = {each.arg for each in statement.args.args}
         for node in nodes:
-            if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("usefixtures"):
+            if isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "usefixtures":
                 self.fixtures |= {each.value for each in node.args if isinstance(each, ast.Constant)}
 
 
@@ -168,8 +169,8 @@ def _find_cause(module, uses, interface, modules):
             return cause
     for name in sorted((uses.names | uses.fixtures) & module.private.keys()):
         return module.private[name]
-    for name, other in modules.items():
-        if name.endswith("conftest") and f"{module.package}.".startswith(f"{other.package}."):
+    for package in accumulate(module.package.split("."), "{}.{}".format):
+        if other := modules.get(f"{package}.conftest"):
             for fixture in sorted(uses.fixtures & other.private.keys()):
                 return other.private[fixture]
     for node in uses.attributes:
