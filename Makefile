@@ -4,8 +4,10 @@
 PYTHON ?= python3
 VENV ?= .venv
 PYTEST_FLAGS ?=
-# processes that share the tests; three keep two cores busy, since many tests wait. 0: all in one, for a debugger
-WORKERS ?= 3
+# processes that share the tests; four keep two cores busy, since many tests wait. 0: all in one, for a debugger
+WORKERS ?= 4
+# the parts that `make test-rest` runs; see tests/support/parts.py
+REST ?= simulated real
 OPTIONS ?=
 # for `make paper`: the hosts that run the clusters, and the parts to run; this machine and all parts by default
 INVENTORY ?=
@@ -81,7 +83,7 @@ PYTORCH := $(abspath $(SERVERS))/pytorch
 OPENSSH := $(abspath $(SERVERS))/openssh
 
 .PHONY: help kubernetes-servers prometheus-servers
-.PHONY: quick test lint format types docs reference proto demo install clean
+.PHONY: quick test test-rest lint format types docs reference proto demo install clean
 .PHONY: verify availability coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres linearizability tooz
 .PHONY: worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
@@ -98,9 +100,13 @@ help:
 quick: $(VENV)/.installed-quick
 	$(BIN)/python -m pytest $(IN_PARALLEL) $(PYTEST_FLAGS) $(QUICK_TESTS) $(QUICK_LEAVES:%=--ignore=%)
 
-## all everyday tests; WORKERS=0 runs them in one process
+## the everyday tests of all features; WORKERS=0 runs them in one process
 test: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest $(IN_PARALLEL) $(PYTEST_FLAGS)
+
+## what make test leaves out: slower cases, and the tests of tools and documents
+test-rest: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest $(IN_PARALLEL) $(REST:%=--part=%) $(PYTEST_FLAGS)
 
 ## ruff: the linter, and whether all files are formatted
 lint: $(VENV)/.installed-lint
@@ -134,7 +140,6 @@ proto: $(VENV)/.installed-dev
 demo: $(VENV)/.installed-cli
 	$(BIN)/rapid demo --nodes 30 --kill 5
 
-# what all steps of .ci/run need, at once: uv takes seconds for what takes pip minutes
 ## what all steps of .ci/run need, installed at once
 install: $(VENV)/.uv
 	$(UV) pip install --quiet --python $(BIN)/python --editable '.[all]' $(CI_GROUPS:%=--group %)
@@ -320,7 +325,7 @@ check-package: package $(VENV)/.installed-package
 	$(BIN)/python -m tests.release.archives dist
 	$(PYTHON) -m venv build/tried
 	build/tried/bin/python -m pip --disable-pip-version-check --quiet install dist/*.whl
-	build/tried/bin/python -m pip --disable-pip-version-check --quiet install 'rapid-membership[bench]'
+	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --no-compile 'rapid-membership[bench]'
 	cd build/tried && bin/python -P ../../tests/release/smoke.py
 	build/tried/bin/python -P tests/release/installed_bench.py
 
@@ -401,8 +406,9 @@ $(VENV)/.made:
 	$(PYTHON) -m venv $(VENV)
 	@touch $@
 
-# pip knows groups since 25.1; what comes with Python may be older
-$(VENV)/.installed-%: $(VENV)/.made pyproject.toml
-	$(PIP) install 'pip>=25.1'
-	$(PIP) install --editable '.$(EXTRAS_$*)' $(if $(filter-out bench cli paper,$*),--group $*)
+# uv takes seconds where pip takes minutes, but it does not read pip.conf, which may name the only index within reach.
+# pip knows groups since 25.1.
+WANTED = --editable '.$(EXTRAS_$*)' $(if $(filter-out bench cli paper,$*),--group $*)
+$(VENV)/.installed-%: $(VENV)/.made pyproject.toml | $(VENV)/.uv
+	$(UV) pip install --quiet --python $(BIN)/python $(WANTED) || { $(PIP) install 'pip>=25.1' && $(PIP) install $(WANTED); }
 	@touch $@

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 import pytest
-from hypothesis import Phase, settings
+from hypothesis import HealthCheck, Phase, settings
 
 from rapid.log import LOGGER, log
 from tests.support import long_cases
@@ -19,12 +19,17 @@ from tests.support.combinations import few
 from tests.support.waiting import wait_until
 from tests.transport.names import Names
 
-pytest_plugins = ["rapid.testing.fixtures"]
+pytest_plugins = ["rapid.testing.fixtures", "tests.support.parts"]
+
+# with Python's default, garbage collection takes a quarter of the time that pytest needs to find the tests
+gc.set_threshold(50_000)
 
 _SIGNALS = [number for number in signal.Signals if number.name in ("SIGINT", "SIGTERM", "SIGHUP")]
 
 # how long an example takes says more of the machine than of the code
-settings.register_profile("rapid", deadline=None, max_examples=50)
+settings.register_profile(
+    "rapid", deadline=None, max_examples=50, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.register_profile("verify", deadline=None, max_examples=500)
 # for `make mutants`: the same examples each time, and none made smaller once it has failed
 settings.register_profile(

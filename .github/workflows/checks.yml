@@ -43,6 +43,7 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: make test PYTHON=python
+      - run: make test-rest PYTHON=python
 
   lint:
     runs-on: ubuntu-24.04

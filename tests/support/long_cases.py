@@ -1,6 +1,6 @@
 """Reads ``tests/long_cases.txt``, and proposes lines for it.
 
-    make test PYTEST_FLAGS="--durations=0 --durations-min=0" | tee build/test.log
+    pytest -n 2 --durations=0 --durations-min=0 | tee build/test.log
     python -m tests.support.long_cases build/test.log --over 2 >> tests/long_cases.txt
 
 The quickest case of each test stays. If even that is too long, it is proposed as a comment: enable the line
