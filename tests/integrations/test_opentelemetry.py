@@ -218,5 +218,5 @@ async def test_the_work_of_a_member(network: VirtualNetwork, sdk: Sdk) -> None:
     cluster = await network.add()
     async with rapid.shards(cluster, 3, run, name="tenants"):
         sdk.instrument(cluster)
-        await until(lambda: sdk.values().get("rapid.work.running/shards/tenants") == 3)
+        await until(lambda: sdk.values().get("rapid.work.running/shards/tenants") == 3, every=1)
         assert sdk.values()["rapid.work.unassigned/shards/tenants"] == 0

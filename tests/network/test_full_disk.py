@@ -33,7 +33,7 @@ def test_a_full_disk(scenario, tmp_path):
 
 def fill(disk):
     """Use up all free space, and return the file that holds it."""
-    with (disk / "ballast").open("wb", buffering=0) as file, pytest.raises(OSError, match="No space") as full:  # noqa: PT012
+    with (disk / "ballast").open("wb", buffering=0) as file, pytest.raises(OSError, match="No space") as full:  # noqa: PT012 - any write may be the last
         while True:
             file.write(bytes(4096))
     assert full.value.errno == errno.ENOSPC
@@ -106,7 +106,7 @@ async def vote(disk):
 async def read_to_the_end(changes):
     """Return the versions of the views that a member reports until it fails, and its error."""
     versions = set()
-    with pytest.raises(rapid.RapidError) as failure:  # noqa: PT012
+    with pytest.raises(rapid.RapidError) as failure:  # noqa: PT012 - any of the steps may fail
         async for change in changes:
             if isinstance(change, rapid.ViewChange):
                 versions.add(change.view.version)

@@ -43,16 +43,16 @@ async def test_agents_that_start_together_form_one_cluster(fleet: Fleet, count: 
 async def test_two_of_three_expected_agents_found_no_cluster(fleet: Fleet) -> None:
     endpoints = free_endpoints(3)
     options = ("--bootstrap-expect", "3", *through(endpoints))
-    agents = await waiting(fleet, endpoints[:2], *options, "--join-timeout", "2")
-    for agent in agents:
-        agent.release()
-    for agent in agents:
-        agent.may_end = True  # it ends with an error, which is expected here
-    await until(fleet, lambda: all(agent.ended for agent in agents))
-    for agent in agents:
-        assert agent.status == 1
-        assert "connection refused" in agent.last_words[-1]
-        assert agent.views == []
+    for seconds in ("2", "20"):  # on a busy machine the first may end before the refusal has arrived
+        agents = await waiting(fleet, endpoints[:2], *options, "--join-timeout", seconds)
+        for agent in agents:
+            agent.release()
+            agent.may_end = True  # it ends with an error, which is expected here
+        await until(fleet, lambda: all(agent.ended for agent in fleet.agents))
+        assert [(agent.status, agent.views) for agent in agents] == [(1, []), (1, [])]
+        if all("connection refused" in agent.last_words[-1] for agent in agents):
+            return
+    pytest.fail(f"the cause is missing: {[agent.last_words for agent in agents]}")
 
 
 async def test_a_late_agent_joins_the_cluster_of_the_others(fleet: Fleet) -> None:

@@ -107,7 +107,7 @@ def test_the_clocks_are_real_without_the_option_and_after_a_failure():
 
     async def sleep(network):
         kept.append(time.time)
-        time.sleep(1)  # noqa: ASYNC251
+        time.sleep(1)  # noqa: ASYNC251 - the blocking call is what is tested
 
     async def read(network):
         assert (time.time, imported_clock) == real

@@ -34,7 +34,7 @@ def test_a_slow_minority_is_removed_even_if_it_is_most_of_an_observers_subjects(
         slow = fewest[: size // 2]
         healthy = set(members) - set(slow)
         world.link(slow, ANY, Link(latency=Uniform(0.8, 1.2)))
-        assert world.run_until(lambda: set(world.newest.endpoints) == healthy, 45.0), seed  # noqa: B023
+        assert world.run_until(lambda: set(world.newest.endpoints) == healthy, 45.0), seed  # noqa: B023 - called in this iteration
 
 
 def interrupt(world, groups, seconds, *, tcp=True):
@@ -74,7 +74,7 @@ def test_the_check_finds_members_that_act_on_the_alerts_of_an_outage(owner, rule
 def test_a_member_that_dies_during_an_outage_is_removed_after_it(size, silent, seconds, seeds):
     for seed in range(seeds):
         world, members = cluster(size, seed)
-        world.after(3.0, lambda: world.crash(members[-1], silent=silent))  # noqa: B023
+        world.after(3.0, lambda: world.crash(members[-1], silent=silent))  # noqa: B023 - called in this iteration
         interrupt(world, members, 14.0, tcp=False)
         world.run(seconds)
         assert set(world.newest.endpoints) == set(members[:-1]), seed

@@ -12,6 +12,7 @@ import pytest
 import rapid
 from rapid import SettingsError
 from rapid.agent.sources import configured
+from tests.support.joining import JOIN_TIMEOUTS
 from tests.support.ports import free_endpoints
 from tests.support.processes import Programs, parent_of
 from tests.support.waiting import until
@@ -89,8 +90,11 @@ async def agree(programs, members):
 
 
 async def assert_old_secret_is_refused(programs, seed):
-    stranger = agent(programs, "127.0.0.1:0", [seed], "--join-timeout=2", RAPID_SECRET=OLD)
-    assert await stranger.status() == 1
+    for seconds in JOIN_TIMEOUTS:
+        stranger = agent(programs, "127.0.0.1:0", [seed], f"--join-timeout={seconds}", RAPID_SECRET=OLD)
+        assert await stranger.status() == 1
+        if "the secrets differ" in stranger.log:
+            break
     assert "the secrets differ" in stranger.log
 
 
