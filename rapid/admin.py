@@ -45,11 +45,11 @@ class Admin:
     """An ASGI application with the page and the HTTP interface of ``rapid agent --admin``, for your member.
 
     Mount it under any prefix, or give it a port of its own with :meth:`serve`. Then ``rapid why``,
-    ``rapid locks``, ``rapid force-new-cluster`` and the other commands take its URL as ``--admin``.
+    ``rapid locks``, ``rapid force-new-cluster`` and the other commands accept its URL as ``--admin``.
 
-    Whoever reaches it can read the addresses and metadata of all members, and the names of shards and locks.
-    So make it reachable for operators only. It can be created before or after the member starts: its history
-    begins with the last 128 removals.
+    Anyone who can reach it can read the addresses and metadata of all members, and the names of shards and
+    locks. So make it reachable for operators only. It can be created before or after the member starts: its
+    history begins with the last 128 removals.
 
     Args:
         cluster: The member, asynchronous or blocking. With None, it is the one that
@@ -85,13 +85,13 @@ class Admin:
             await send({"type": "websocket.close"})
 
     def serve(self, listen: str | int | Endpoint = ADMIN) -> AdminServer:
-        """Return a block that serves this application on a port: ``with admin.serve(7480) as url``.
+        """Return a context manager that serves on a port: ``with admin.serve(7480) as url``.
 
         It works with ``async with`` too. The server has a thread of its own, so it answers while the
         application's event loop is blocked.
 
         Args:
-            listen: ``HOST:PORT``, or a port on 127.0.0.1. Port 0 takes any free one.
+            listen: ``HOST:PORT``, or a port on 127.0.0.1. Port 0 picks a free port.
 
         Raises:
             EndpointError: The address is not valid.
@@ -116,7 +116,7 @@ class Admin:
 
 
 class AdminServer:
-    """The block of :meth:`Admin.serve`. Entering it gives the URL, or raises :class:`rapid.BindError`."""
+    """The context of :meth:`Admin.serve`. Entering it gives the URL, or raises :class:`rapid.BindError`."""
 
     def __init__(self, cluster: Cluster, listen: Endpoint, token: str | None) -> None:
         self._cluster, self._listen = cluster, listen

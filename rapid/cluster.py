@@ -52,27 +52,27 @@ if TYPE_CHECKING:
 class Cluster(Lifetime):
     """This process as a member of a cluster: start it, read its views, and leave.
 
-    Use it as a block, ``async with Cluster(...) as cluster:``, or call :meth:`start` and :meth:`leave`. The
-    process founds a new cluster if it has no seeds, or if it is the first seed and no other one is in a
-    cluster.
+    Use it as a context manager, ``async with Cluster(...) as cluster:``, or call :meth:`start` and
+    :meth:`leave`. The process founds a new cluster if it has no seeds, or if it is the first seed and no
+    other seed is in a cluster.
 
     The protocol runs on a thread of its own: an application that blocks its event loop stays a
     member. Everything here may be used from any event loop, but not across a fork.
 
     Args:
-        listen: The address to serve on, as ``host:port``; port 0 takes any free one.
+        listen: The address to serve on, as ``host:port``; port 0 picks a free port.
         seeds: Addresses to join through, ideally the same everywhere, or an async function that lists them
             (see :mod:`rapid.discovery`). Names are resolved at each attempt, and each of their addresses is
             a seed.
         metadata: Attributes that all members can read, such as this member's role. :meth:`update` changes
             them.
-        votes: Whether this member takes part in the agreement on views. By default all members do. Where a
-            few do, such as five, any number of the others may fail at once: the quorum is a majority of the
-            voters. A process without a vote needs seeds.
+        votes: Whether this member takes part in the agreement on views. By default all members do. If only a
+            few vote, such as five, any number of the others may fail at once, because the quorum is a
+            majority of the voters. A process without a vote needs seeds.
         settings: Timeouts and limits; :meth:`Settings.lan` by default.
         advertise: The address that other members reach this one at, where that differs from ``listen``. Its
-            port 0 means the port listened on. ``"auto"`` takes the local address that routes to the seeds;
-            :meth:`bind` raises :class:`BindError` when there is none that they could reach.
+            port 0 means the port listened on. ``"auto"`` selects the local address that routes to the seeds;
+            :meth:`bind` raises :class:`BindError` when the seeds could reach no local address.
         failure_detector: Decides when a member that this one watches is faulty: :class:`WindowedDetector`
             (the default, as ``settings`` configure it), :class:`ConsecutiveDetector` or
             :class:`PhiAccrualDetector`, as a class or with arguments; a class of your own with ``record`` and
@@ -82,34 +82,35 @@ class Cluster(Lifetime):
             ``settings.probe_timeout``. It is awaited on the library's thread and must not block. Give it to
             all members, also those without a vote: any of them may be an observer.
         tls: Certificates for encrypted connections. Members with and without TLS cannot communicate.
-        rejoin: Whether this member joins again when the cluster goes on without it (see :class:`Evicted`).
-            Where that takes longer than ``settings.rejoin_timeout``, it is closed (see
+        rejoin: Whether this member joins again after the cluster has removed it (see :class:`Evicted`).
+            If that takes longer than ``settings.rejoin_timeout``, it is closed (see
             :class:`RejoinFailed`).
         merge: Whether this member moves to another cluster that outranks its own, once admitted there.
             By default it does when both have the same ``cluster_name``. Otherwise it moves only while it is
-            alone or has just joined; later its cluster stays, without exclusive work, and
-            :class:`OtherClusterFound` reports the other one.
+            alone or has just joined; in all other cases it stays in its cluster, which stops exclusive work,
+            and :class:`OtherClusterFound` reports the other one.
         bootstrap_expect: How many processes must see each other before one of the seeds starts a cluster.
-            This keeps a joint start from founding two. :meth:`start` returns when the view holds that
-            many, or at once in a cluster that was formed earlier.
-        cluster_id: The only cluster to join, in hex, or the one that an operator forced in its place.
+            This prevents two clusters when processes start simultaneously. :meth:`start` returns when the
+            view holds that many, or at once in a cluster that was formed earlier.
+        cluster_id: The id of the only cluster to join, in hex. A cluster that an operator has forced as its
+            replacement is accepted too.
         cluster_name: A name of at most 255 bytes that all members must give. Processes with another name, or
-            none, never become part of the cluster, also when an address or a list of seeds passes from one
+            none, never become part of the cluster, even when an address or a list of seeds passes from one
             service to another.
-        state: A file in which this member keeps its cluster, its promises and its updates. A process that
-            starts with the file continues as the same member: its first view is the one that it had, and it
-            is neither ready nor the leader until a majority answers. If it was removed meanwhile, it joins
+        state: A file in which this member keeps its cluster, its consensus votes and its updates. A process
+            that starts with the file continues as the same member: its first view is the one that it had, and
+            it is neither ready nor the leader until a majority answers. If it was removed meanwhile, it joins
             the same cluster again, and :meth:`start` waits for that without ``settings.join_timeout``. A
-            voter with this file never founds another cluster. Updates stay, unless the process starts with
-            other ``metadata`` or ``votes`` than the last one.
+            voter with this file never founds another cluster. Changes made with :meth:`update` survive a
+            restart, unless the process starts with other ``metadata`` or ``votes`` than the last one.
 
-            When its block or program ends, such a member closes without leaving, so the cluster survives a
+            When its context or program ends, such a member closes without leaving, so the cluster survives a
             shutdown of all machines. Only :meth:`leave` leaves, and empties the file once the others have
             agreed.
 
-            Each member needs a file of its own, on a local disk. It is only for the same address,
-            ``cluster_name`` and ``settings.k``. Never put back an older copy: the member would contradict
-            itself.
+            Each member needs a file of its own, on a local disk. The file is valid only for the same address,
+            ``cluster_name`` and ``settings.k``. Never restore an older copy: the member could contradict its
+            earlier votes.
         leave_at_sigterm: Whether this member leaves at a SIGTERM that the program neither handles nor
             ignores. The signal then ends the process, after ``settings.lease`` and ``settings.exit_timeout``
             at the latest. A call that holds the GIL delays both until it returns; with False, the process
@@ -205,26 +206,26 @@ class Cluster(Lifetime):
             BindError: The address cannot be listened on.
             TLSError: The certificates are not valid any more, or do not name this member.
             StateFileError: The file of ``state`` cannot be used.
-            JoinError: No cluster let this member in within ``settings.join_timeout`` of the first look-up of
-                the seeds, or fewer than ``bootstrap_expect`` members were in it soon after.
-            StateError: This was called before, or the process can start no thread.
+            JoinError: No cluster admitted this member within ``settings.join_timeout`` of the first look-up
+                of the seeds, or fewer than ``bootstrap_expect`` members were in it soon after.
+            StateError: This was called before, or the process cannot start a thread.
         """
         return await super().start()
 
     async def leave(self) -> None:
-        """Leave the cluster and close; returns when the others have agreed on a view without this member.
+        """Leave the cluster and close. Return when the others have agreed on a view without this member.
 
         A member with ``state`` leaves only with this call, which empties its file once the others have
         agreed. After a :class:`LeaveTimeout`, start it again and repeat the call.
 
         The member first hands off its exclusive work, which gets its ``handoff_timeout`` in full, and ends
         its singletons; so their functions must not call this. ``settings.leave_timeout`` limits each wait for
-        the other members. A member that was never started, could not join or is closed is only closed.
-        Idempotent.
+        the other members. A member that was never started, could not join or is already closed has no cluster
+        to leave, so this call just closes it. Idempotent.
 
         Raises:
             LeaveTimeout: The others have not agreed within ``settings.leave_timeout``. The member is closed
-                all the same.
+                anyway.
             StateError: The member has failed, or was closed meanwhile.
         """
         await super().leave()
@@ -246,16 +247,16 @@ class Cluster(Lifetime):
         leaders and rings that follow from it. Use it for rarely changing attributes, such as a role, a zone,
         a weight or that the member is draining. Do not use it for load figures: each update is a view change.
 
-        While the quorum is lost, this waits for it. The member goes on asking for the update after a timeout
-        and a cancellation, too. If it is evicted meanwhile, it joins again with the update. Of several
-        updates at once, the last one decides.
+        While the quorum is lost, this call waits for it to return. A timeout or a cancellation does not
+        withdraw the update. If the member is evicted meanwhile, it joins again with the update. If several
+        updates are pending, the last one wins.
 
         Args:
             metadata: All of the new metadata, which replace the present ones; None keeps those.
             votes: Whether this member votes from then on; None keeps that as it is. A cluster always has a
                 voter: when the last one gives up its vote, another member takes it over, and when all do so
                 at once, one of them keeps it.
-            timeout: Seconds to wait; None for ever.
+            timeout: Seconds to wait; None for no timeout.
 
         Returns:
             The first view that has the update, which may be the present one.
@@ -264,7 +265,7 @@ class Cluster(Lifetime):
             MetadataError: The metadata are not str to str, or too large.
             StateError: This process is not a member, is leaving, or was closed meanwhile; it is the only
                 member, which has to vote; or some members run a version of this library without updates.
-            WaitTimeout: No view has had the update in time.
+            WaitTimeout: The members did not agree on the update in time.
         """
         timeout = to_seconds("timeout", timeout)
         if metadata is not None:
@@ -294,12 +295,13 @@ class Cluster(Lifetime):
     ) -> View:
         """Stop counting a stopped voter for the quorum.
 
-        A voter with ``state`` keeps a seat while fewer than three others vote. Release it if the voter will
-        not return; if it does after all, it joins as a new member. Call this on a voter.
+        A stopped voter with ``state`` keeps a *seat*, which means that it still counts for the quorum, while
+        fewer than three others vote. Release the seat if the voter will not return; if it does after all, it
+        joins as a new member. Call this on a voter.
 
         Args:
             endpoint: The address of the stopped voter.
-            timeout: Seconds to wait; None for ever. The member goes on asking afterwards.
+            timeout: Seconds to wait; None for no timeout. A timeout does not withdraw the request.
 
         Returns:
             A view without the seat.
@@ -327,13 +329,13 @@ class Cluster(Lifetime):
     async def force_new_cluster(self) -> View:
         """Continue as a new cluster with the members that this one reaches.
 
-        Call this only when the majority is gone for good. If the others still run, there are two clusters
+        Call this only when the majority is gone permanently. If the others still run, there are two clusters
         until the sides reach each other. The others then move to the new one, or are evicted if they have
         ``rejoin=False``.
 
-        It takes four ``settings.probe_timeout`` to find out who is reached. The new cluster has a new cluster
-        id, and its versions continue those of the old one. A member that was evicted continues alone, and
-        others that wait as it does join it.
+        It takes four ``settings.probe_timeout`` to find out which members are reachable. The new cluster has
+        a new cluster id, and its versions continue those of the old one. A member that was evicted continues
+        alone, and other evicted members then join it.
 
         Returns:
             The first view of the new cluster.
@@ -347,7 +349,7 @@ class Cluster(Lifetime):
 
     @property
     def view(self) -> View:
-        """The newest view; after the end, the last one.
+        """The newest view; after the member has closed, its last view.
 
         Raises:
             StateError: :meth:`start` has not returned.
@@ -358,7 +360,8 @@ class Cluster(Lifetime):
     def status(self) -> MemberStatus:
         """The member's state, its newest view, and why it is not healthy where that is known.
 
-        It never blocks, and can be read on any thread, also before :meth:`start` and after the end.
+        It never blocks, and can be read on any thread, also before :meth:`start` and after the member has
+        closed.
         """
         self._services.require_same_process()
         return self._feed.status
@@ -441,18 +444,19 @@ class Cluster(Lifetime):
         return self._feed.reader()
 
     def ring_changes(self, keys: Keys[Key], *, ring: MakeRing = View.ring) -> AsyncIterator[RingChange[Key]]:
-        """Iterate over the keys that each view moves to this member and from it, first all that it owns.
+        """Iterate over the keys that this member gains and loses in each view.
 
-        An eviction takes all keys from it, and the first view after one gives keys back.
+        The first item has all keys that it owns. An evicted member loses all keys, and gains keys again when
+        it rejoins.
 
         Each view costs two look-ups in a ring for each key, on the event loop of the caller: with 100 members
         about 20 ms for 1000 keys. With many keys, use :meth:`rapid.blocking.Cluster.ring_changes` in a
         thread.
 
         Args:
-            keys: The keys to follow, or a function that returns those there are at the time.
-            ring: Makes the ring of a view, such as ``lambda view: view.ring(replicas=2, role="cache")``. With
-                replicas, a member owns a key when it is one of its ``owners``.
+            keys: The keys to follow, or a function that returns the current keys.
+            ring: Returns the ring of a view, such as ``lambda view: view.ring(replicas=2, role="cache")``.
+                With replicas, a member owns a key when it is one of its ``owners``.
 
         Raises:
             StateError: :meth:`start` has not returned, or the member has failed.
@@ -469,9 +473,9 @@ class Cluster(Lifetime):
         """Wait for a view with enough members.
 
         Args:
-            size: The least number of members.
-            timeout: Seconds to wait; None for ever.
-            predicate: A function of a view that must return True as well.
+            size: The minimum number of members.
+            timeout: Seconds to wait; None for no timeout.
+            predicate: A function that takes a view that must return True as well.
 
         Returns:
             The first matching view, which may be the current one. A newer view may exist already.
@@ -505,14 +509,14 @@ class Cluster(Lifetime):
             raise WaitTimeout(self._feed.explain(problem)) from error
 
     def subscribe(self, callback: Callback) -> Callable[[], None]:
-        """Call back with every change, in order, and with the newest view first.
+        """Call a function with every change, in order, and with the newest view first.
 
-        The callback runs on the event loop that this is called from or, without one, on that of
-        :meth:`start`. Whatever it raises is logged and counted in ``stats`` as ``callbacks_failed``, and it
-        is called with the next change all the same.
+        The callback runs on the event loop that this is called from or, if there is none, on the loop that
+        ran :meth:`start`. Its exceptions are logged and counted in ``stats`` as ``callbacks_failed``, and it
+        is still called with the next change.
 
         Args:
-            callback: A plain or an async function of a change.
+            callback: A plain or an async function that takes a change.
 
         Returns:
             A function that ends the subscription.
@@ -553,7 +557,7 @@ class Cluster(Lifetime):
 
     @property
     def work(self) -> tuple[WorkStatus, ...]:
-        """The status of each singleton and each block of shards on this member. It never blocks."""
+        """The status of each singleton and each ``rapid.shards`` context on this member. It never blocks."""
         self._services.require_same_process()
         return () if self._run is None else tuple(block.status() for block in self._run.lease.work)
 
@@ -564,7 +568,7 @@ class Cluster(Lifetime):
         """Ask each member that offers exclusive work for its :attr:`work`.
 
         Args:
-            timeout: Seconds to wait for the answers. A member without one gets None.
+            timeout: Seconds to wait for the answers. The result is None for a member that does not answer.
 
         Raises:
             StateError: :meth:`start` has not returned, or the member is closed.
@@ -603,7 +607,7 @@ class Cluster(Lifetime):
     async def reset_schedule(self, name: str) -> None:
         """Make a schedule forget its past ticks, its rule and its job, and continue with its next tick.
 
-        Ticks that a wrong clock has started in the future run again. Waits while the cluster has no quorum.
+        If a wrong clock started future ticks early, they run again. Waits while the cluster has no quorum.
 
         Raises:
             SettingsError: The cluster has no schedule of this name.

@@ -214,7 +214,8 @@ def directory(path: str | os.PathLike[str]) -> SeedProvider:
     of the same ``cluster_name``, the oldest first. A free lock also proves that a member has ended: when most
     voters are killed, the others form a new cluster by themselves.
 
-    Pass the result to ``Cluster(seeds=...)`` as it is. Called from another provider it only reads.
+    Pass the result to ``Cluster(seeds=...)`` as it is. If another provider calls it, it lists the seeds but
+    does not register this member.
 
     Args:
         path: The directory, on a local disk. It is created if necessary, for this user alone. Whoever may
@@ -242,13 +243,13 @@ def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProv
     """Declare that a provider lists all replicas that may run, as :func:`kubernetes` does.
 
     Survivors without a quorum then continue as a new cluster once the missing voters have been unlisted for
-    ``wait``, and report :class:`rapid.VotersDropped`. In return a process joins only when it is listed, a
-    member stops exclusive work after being unlisted or unable to ask for about half of ``wait``, and a new
-    cluster begins exclusive work only after ``wait``.
+    ``wait``, and report :class:`rapid.VotersDropped`. This has three costs: a process joins only when it is
+    listed, a member stops exclusive work after being unlisted or unable to query the provider for about half
+    of ``wait``, and a new cluster begins exclusive work only after ``wait``.
 
     Give all members the same witness and ``wait``, and pass the result to ``Cluster(seeds=...)`` as it is.
-    It excludes ``state`` and ``cluster_id``. Except with :func:`kubernetes`, the default ``join_timeout`` of
-    30 s is doubled, because a name cache can hide a new replica for that long.
+    It cannot be combined with ``state`` or ``cluster_id``. Except with :func:`kubernetes`, the default
+    ``join_timeout`` of 30 s is doubled, because a name cache can hide a new replica for that long.
 
     Args:
         provider: Lists the address of each replica, as the other members know it. Each member calls it 14

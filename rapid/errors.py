@@ -74,21 +74,21 @@ class BindError(RapidError, OSError):
 
 
 class StateFileError(RapidError):
-    """The file that ``state`` names cannot be read or written, or it is of another member.
+    """The file that ``state`` names cannot be read or written, or it belongs to another member.
 
-    What it held is unchanged. The member has not started, or it is closed: it has sent nothing that is not in
+    The file is unchanged. The member has not started, or it is closed: it has sent nothing that is not in
     the file.
     """
 
 
 class JoinError(RapidError):
-    """No cluster let this member in within ``settings.join_timeout``. The member is closed."""
+    """No cluster admitted this member within ``settings.join_timeout``. The member is closed."""
 
 
 class LeaveTimeout(RapidError):
     """The others did not agree within ``settings.leave_timeout`` that this member leaves. It is closed.
 
-    They detect a failure instead.
+    The others will remove it as a failed member instead.
     """
 
 
@@ -162,4 +162,4 @@ class WireError(RapidError, ValueError):
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
         self.reason = reason
-        """What is wrong with them."""
+        """What is wrong with the bytes."""

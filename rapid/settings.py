@@ -28,15 +28,16 @@ class Settings:
     """
 
     k: int = 10
-    """Rings, and so observers of each member. More rings tolerate more faulty observers and cost more
-    probes."""
+    """The number of rings, and so of observers per member. More rings tolerate more faulty observers and cost
+    more probes."""
     h: int = 9
-    """Rings on which a subject must be reported before it is removed or let in (the high watermark). A higher
-    value collects more simultaneous failures into one view change and tolerates fewer observers that do not
-    report."""
+    """The number of rings on which a subject must be reported before it is removed or admitted (the high
+    watermark). A higher value collects more simultaneous failures into one view change and tolerates fewer
+    observers that do not report."""
     l: int = 3  # noqa: E741 - the paper's name
-    """Rings below which reports of a subject are ignored (the low watermark). A higher value tolerates more
-    faulty observers, and leaves a member in the view when only a few can tell that it failed."""
+    """Reports of a subject are ignored while they cover fewer rings than this (the low watermark). A higher
+    value tolerates more faulty observers, and leaves a member in the view when only a few can tell that it
+    failed."""
     probe_interval: float = 1.0
     """Seconds between two probes of a subject; twice as long for one that has answered reliably. A shorter
     interval detects failures sooner and costs more messages."""
@@ -58,14 +59,15 @@ class Settings:
     changes into one view and delays each of them. A crowd of joiners is awaited for up to three times as
     long, and longer when they are thousands."""
     batch_max_delay: float = 0.5
-    """The most seconds for which an alert waits for further ones. A longer delay puts more changes into one
-    view. A crowd of joiners may wait three times as long or more, so that a whole cluster joins at once."""
+    """The maximum number of seconds for which an alert waits for further ones. A longer delay puts more
+    changes into one view. A crowd of joiners may wait three times as long or more, so that a whole cluster
+    joins at once."""
     join_idle_window: float = 0.02
     """Seconds that replace ``batch_idle_window`` for a single joiner. A longer window delays the joiner and
     lets others join with it."""
     gossip_interval: float = 0.05
-    """The least seconds between two gossip batches to the same neighbours in a large cluster. A longer
-    interval saves messages and delays agreement."""
+    """The minimum number of seconds between two gossip batches to the same neighbours in a large cluster. A
+    longer interval saves messages and delays agreement."""
     full_mesh_limit: int = 21
     """The largest cluster in which each member gossips with all others. In a larger one it gossips only with
     its subjects on the rings. A higher limit makes agreement faster and costs more messages."""
@@ -84,9 +86,9 @@ class Settings:
     subject that keeps missing single probes. It must be at least three times ``reinforcement_timeout``."""
     quorum_timeout: float = 10.0
     """Seconds without agreement on a proposed change after which the member reports a lost quorum. It also
-    does so when most of its subjects have been silent for as long, unless enough others answer. A shorter
+    does so when most of its subjects have been silent for this long, unless enough others answer. A shorter
     timeout reports the loss sooner, and more often for a short disturbance. Where all members vote, they also
-    probe a member themselves when reports about it have led to no decision for as long."""
+    probe a member themselves when reports about it have led to no decision for this long."""
     join_attempt_timeout: float = 1.0
     """Seconds that one attempt to join waits for an answer. A longer timeout tolerates slower seeds and takes
     longer to move on to the next one."""
@@ -108,32 +110,32 @@ class Settings:
     longer delay makes two clusters less likely and the first start slower."""
     seed_probe_interval: float = 5.0
     """Seconds between two lookups of the seeds' addresses by a member. While a seed is missing or a member
-    offers exclusive work, some look every one or two ``probe_interval`` instead. A member that has joined
-    less than four intervals ago still moves to a cluster that outranks its own."""
+    offers exclusive work, some members look them up every one or two ``probe_interval`` instead. A member
+    that has joined less than four intervals ago still moves to a cluster that outranks its own."""
     leave_timeout: float = 5.0
     """Seconds that a leaving member waits for its singletons to end, and then for the others to agree. A
     longer timeout makes it less likely that they have to detect a failure instead, and delays the end of the
     process. A hand-off of exclusive work adds its ``handoff_timeout``."""
     exit_timeout: float = 2.0
-    """Seconds that leaving may take when the process is in a hurry: when it exits while it is still a member,
-    when a cancellation, Ctrl-C or SystemExit ends the block, and after a failed start. A shorter timeout ends
-    the process sooner, and the others may have to detect a failure."""
+    """Seconds that leaving may take in urgent cases: when the process exits while it is still a member,
+    when a cancellation, Ctrl-C or SystemExit ends the context, and after a failed start. A shorter timeout
+    ends the process sooner, and the others may have to detect a failure."""
     lease: float = 2.0
-    """Seconds for which a member may go on with exclusive work without hearing from a majority. When it
-    fails, the next owner begins 1.1 leases after its removal. A shorter lease makes that gap shorter, and
-    costs more messages while exclusive work is done. While members differ, as in a rollout, all hold the
-    shortest lease and wait for the longest."""
+    """Seconds for which a member may continue exclusive work without hearing from a majority. When it
+    fails, the next owner begins 1.1 leases after its removal. A shorter lease speeds up this failover, and
+    costs more messages while exclusive work is done. While members have different values, as in a rollout,
+    all hold the shortest lease and wait for the longest."""
     view_history: int = 64
     """Cuts that are kept for members that missed them. With a longer history more of those members catch up
     step by step; the others receive the whole configuration, and a :class:`ViewGap` tells their
     applications."""
     message_limit: int = 64 * 1024
-    """The most bytes in one frame of the protocol; larger messages are sent in pieces. A higher limit needs
-    fewer pieces and more memory for each stream. It must be equal in a whole cluster. Calls have larger
-    frames of their own."""
+    """The maximum number of bytes in one frame of the protocol; larger messages are sent in pieces. A higher
+    limit needs fewer pieces and more memory for each stream. It must be equal in a whole cluster. Calls have
+    larger frames of their own."""
     queue_limit: int = 4096
-    """The most messages that wait for one peer. Beyond it, the oldest is dropped and counted. A higher limit
-    loses less when a peer is slow and takes more memory."""
+    """The maximum number of messages that wait for one peer. Beyond it, the oldest is dropped and counted. A
+    higher limit loses less when a peer is slow and takes more memory."""
 
     def __post_init__(self) -> None:
         for field in fields(self):

@@ -1,4 +1,4 @@
-"""The library for threads: what :mod:`rapid` has for event loops, with calls that wait."""
+"""The blocking API: the features of :mod:`rapid` for programs that use threads instead of an event loop."""
 
 from rapid import deprecated
 from rapid.blocking.locking import locks

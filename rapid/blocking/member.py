@@ -40,14 +40,15 @@ Result = TypeVar("Result")
 
 
 class Cluster:
-    """Membership of one cluster, for one process life, used by any number of threads.
+    """This process as a member of a cluster, with blocking methods that any thread may call.
 
     It has the arguments and the behaviour of :class:`rapid.Cluster`, but its calls block until they
-    are done; Ctrl-C interrupts them. ``health_check`` and a function that gives ``seeds`` are async
-    functions all the same: they run on the library's thread. So does ``self_check`` if it is async.
+    are done; Ctrl-C interrupts them. ``health_check`` and a function that gives ``seeds`` must still be async
+    functions: they run on the library's thread. So does ``self_check`` if it is async.
 
-    Calls that block raise :class:`StateError` on a thread that runs an event loop, which they would stop. All
-    calls do after a fork: make a Cluster in each worker process, and start none before.
+    Calls that block raise :class:`StateError` on a thread that runs an event loop, because they would block
+    that loop. After a fork, every call raises it: create a Cluster in each worker process, and do not start
+    one before the fork.
     """
 
     def __init__(
@@ -194,8 +195,8 @@ class Cluster:
     def lease(self) -> Lease:
         """As :attr:`rapid.Cluster.lease`; it never blocks.
 
-        On the thread on which :class:`singleton` or :class:`shards` has called a function, it is the lease of
-        that work. Pass it on to other threads that take part.
+        Inside a function that :class:`singleton` or :class:`shards` has called, it is the lease of
+        that work. Pass it on to other threads that help with the work.
         """
         return self._cluster.lease
 
@@ -237,11 +238,11 @@ class Cluster:
     def changes(self, timeout: Duration | None = None) -> Changes:
         """Iterate over the changes, as :meth:`rapid.Cluster.changes` does, waiting for each.
 
-        Any number of iterators at once, each for one thread.
+        Several iterators may exist at once, but each must be used by one thread.
 
         Args:
-            timeout: Seconds to wait for a change; None for ever. When none has come, :class:`WaitTimeout` is
-                raised, and the iterator can be used further: nothing is missed.
+            timeout: Seconds to wait for a change; None for no timeout. If no change arrives in time,
+                :class:`WaitTimeout` is raised, and the iterator stays usable without missing a change.
 
         Raises:
             StateError: :meth:`start` has not returned.
@@ -256,19 +257,19 @@ class Cluster:
         return _ring_changes(changes, RingFollower(self.endpoint, keys, ring))
 
     def subscribe(self, callback: Callable[[Change], object]) -> Callable[[], None]:
-        """Call back with every change, in order, and with the newest view first; before :meth:`start`, too.
+        """Call a function with every change, in order, starting with the newest view.
 
-        The callback runs on a thread of its own, which ends with the member. What it raises is logged and
-        counted.
+        You may subscribe before :meth:`start`. The callback runs on a thread of its own, which ends with the
+        member. Its exceptions are logged and counted.
 
         Args:
-            callback: A function of a change.
+            callback: A function that takes a change.
 
         Returns:
             A function that ends the subscription. A call that is under way is not interrupted.
 
         Raises:
-            StateError: The process can start no thread.
+            StateError: The process cannot start a thread.
         """
         require_callable("callback", callback, "a function that takes a change")
         changes = Changes(self._cluster)

@@ -65,19 +65,21 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
             while not stop.wait(60.0):
                 send_reports(token)
 
-    With ``exclusive=True``, ``stop`` is set in time before the lease ends. A function that goes on for longer
+    With ``exclusive=True``, ``stop`` is set in time before the lease ends. A function that runs for longer
     is logged and counted in ``stats`` as ``exclusive_overruns``. Before a step that cannot be undone, call
     ``cluster.lease.check()``.
 
     Args:
-        cluster: The member, which must have started when the block is entered.
+        cluster: The member, which must have started when the context is entered.
         run: The function, with the token of the view in which the call began, and a ``threading.Event``.
-        role: As for :class:`rapid.singleton`, like all that follow.
-        where: Only members for which this holds are eligible. It is called on the thread of the block.
+        role: As for :class:`rapid.singleton`. So are the arguments below.
+        where: Only members for which this returns True are eligible. It is called on the thread of the
+            context.
         name: Each name has a leader of its own.
         stop_on_quorum_lost: Whether ``stop`` is set when the quorum is lost.
-        retry: Seconds after which ``run`` is called again when it has raised, twice as long each time up to
-            32 times that. With None it is not called again, and the block raises the error at its end.
+        retry: Seconds after which ``run`` is called again when it has raised, doubling with each failure up
+            to 32 times this value. With None it is not called again, and the context raises the error at its
+            end.
         grace: Seconds that ``run`` may take to return once ``stop`` is set. With ``exclusive`` it has until
             the lease ends.
         exclusive: Whether ``run`` begins only when it runs nowhere else.
@@ -85,15 +87,15 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
         drain: A function with the arguments of ``run``, which is called before ``stop`` of ``run`` is set.
         save: ``save() -> bytes`` returns the state for the next owner.
         restore: ``restore(state)`` runs before ``run`` and any call.
-        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets as long again.
+        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets the same time again.
         move_after: The number of failures in a row after which the work moves to another member.
-        hung_after: As for :class:`rapid.shards`. It watches the thread of the block, not the functions.
-        move_when_hung: Whether the work moves to other members then.
-        successor_timeout: Seconds for which saved state waits when no other member has entered the block.
+        hung_after: As for :class:`rapid.shards`. It watches the thread of the context, not the functions.
+        move_when_hung: Whether the work moves to other members after such a hang.
+        successor_timeout: Seconds for which saved state waits when no other member has entered the context.
 
     Raises:
         SettingsError: An argument is not valid.
-        StateError: The block is entered before the member has started, a second time, or on a thread that
+        StateError: The context is entered before the member has started, a second time, or on a thread that
             runs an event loop.
     """
 
@@ -163,8 +165,8 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
 
     This is :class:`rapid.shards` for threads: for each shard, ``run(shard, token, stop)`` is called on a
     thread of its own, by the same rules. **No two members ever run it for the same shard at the same time**,
-    as long as ``run`` returns soon after ``stop`` is set. A function that goes on when the lease has ended is
-    logged and counted in ``stats`` as ``exclusive_overruns``::
+    as long as ``run`` returns soon after ``stop`` is set. A function that still runs when the lease has ended
+    is logged and counted in ``stats`` as ``exclusive_overruns``::
 
         def run(shard: str, token: rapid.FencingToken, stop: threading.Event) -> None:
             while not stop.wait(1.0):
@@ -173,31 +175,31 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
     Before a step that cannot be undone, call ``cluster.lease.check()``.
 
     Args:
-        cluster: The member, which must have started when the block is entered.
+        cluster: The member, which must have started when the context is entered.
         names: The shards, their number, or the async function that places them, as for
             :class:`rapid.shards`.
         run: The function, with a shard, the token of the newest view, and a ``threading.Event``.
-        name: As for :class:`rapid.shards`, like all that follow.
-        ring: Makes the ring of a view. It is called on the thread of the block.
+        name: As for :class:`rapid.shards`. So are the arguments below.
+        ring: Returns the ring of a view. It is called on the thread of the context.
         even: Whether the members' numbers of shards differ by at most one.
         handle: ``handle(shard, payload, token) -> bytes`` answers :meth:`call`. Each call has a thread of its
             own, so protect shared state with a lock.
-        drain: A function with the same arguments. It is called on another thread before ``stop`` of ``run``
-            is set, and that waits until it has returned. Its own ``stop`` is set after ``handoff_timeout``.
+        drain: A function with the same arguments. It is called on another thread, and the ``stop`` of ``run``
+            is set only after it has returned. Its own ``stop`` is set after ``handoff_timeout``.
         save: ``save(shard) -> bytes`` returns the state for the next owner.
         restore: ``restore(shard, state)`` runs before ``run`` and any call.
-        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets as long again.
-        retry: Seconds after which ``run`` is called again when it has raised, twice as long each time up to
-            32 times that. With None it is not called again, all shards end, and the block raises the error at
-            its end.
+        handoff_timeout: Seconds for the last calls and ``drain``; ``save`` gets the same time again.
+        retry: Seconds after which ``run`` is called again when it has raised, doubling with each failure up
+            to 32 times this value. With None it is not called again, all shards end, and the context raises
+            the error at its end.
         move_after: The number of failures in a row after which the work moves to another member.
-        hung_after: As for :class:`rapid.shards`. It watches the thread of the block, not the functions.
-        move_when_hung: Whether the work moves to other members then.
-        successor_timeout: Seconds for which saved state waits when no other member has entered the block.
+        hung_after: As for :class:`rapid.shards`. It watches the thread of the context, not the functions.
+        move_when_hung: Whether the work moves to other members after such a hang.
+        successor_timeout: Seconds for which saved state waits when no other member has entered the context.
 
     Raises:
         SettingsError: An argument is not valid.
-        StateError: The block is entered before the member has started, a second time, or on a thread that
+        StateError: The context is entered before the member has started, a second time, or on a thread that
             runs an event loop.
     """
 

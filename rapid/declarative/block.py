@@ -30,16 +30,16 @@ if TYPE_CHECKING:
 class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as rapid.shards does
     """:class:`rapid.shards` whose owners a policy decides: ``async with placed_shards(...) as block:``.
 
-    One of the members with a ``database`` leads. It solves the policy when members come, go or change a
+    One of the members with a ``database`` leads. It solves the policy when members join, leave or change a
     metadata key of ``columns``, and on :meth:`replan`. It starts from the last plan, whoever made it, and
-    publishes the new one in a view. Shards keep running meanwhile, and if no plan is found.
+    publishes the new one in a view. Shards keep running during the search, and also if no plan is found.
 
     Each row of the table with the decided column is a shard. Its name is the primary key, as a tuple if the
     key has several columns. The database is only read: the leader fills ``members`` and the decided column in
     a private copy. A compressed plan may take 256 KiB, which holds about 10,000 UUIDs.
 
     Args:
-        cluster: The member, which must have started when the block is entered.
+        cluster: The member, which must have started when the context is entered.
         run: As for :class:`rapid.shards`, like all arguments from ``name`` on.
         database: The path of a SQLite file, or a ``postgresql://`` URL. All members that pass one must see
             the same rows. A member without one follows the plans, and needs no extra.
@@ -105,7 +105,7 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
         return self._planner.find_problem(self._member.view)
 
     async def replan(self, timeout: Duration | None = 30.0) -> None:  # noqa: ASYNC109 - the error says why
-        """Have the leader read the tables and plan anew. Call it on any member after the tables changed.
+        """Make the leader compute a new plan. Call it on any member after the tables changed.
 
         It returns when :meth:`owner` follows the new plan. After an error the last plan stays, and the
         leader keeps trying.
@@ -113,8 +113,8 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
         Raises:
             Infeasible: No plan satisfies all constraints.
             SolveTimeout: The leader found no plan by its deadline.
-            DataError: A value cannot be calculated with, or the plan is too large.
-            StateError: The leader cannot read the database, or the block is not entered.
+            DataError: A value is unusable in a calculation, or the plan is too large.
+            StateError: The leader cannot read the database, or the context is not entered.
             WaitTimeout: No answer came within ``timeout`` seconds.
         """
         timeout = to_seconds("timeout", timeout)

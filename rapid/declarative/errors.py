@@ -57,4 +57,4 @@ class SolveTimeout(RapidError, TimeoutError):
 
 
 class Superseded(RapidError):
-    """A leader with a newer token has written, or the token is of another cluster. Nothing was changed."""
+    """A newer leader has written, or the token belongs to another cluster. Nothing was changed."""

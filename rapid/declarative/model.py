@@ -115,7 +115,7 @@ class Model:
         """Return the names of the constraints that the current values violate, in the order of the policy.
 
         Raises:
-            DataError: A value cannot be calculated with, such as text in place of a number.
+            DataError: A value is unusable in a calculation, such as text in place of a number.
         """
         with closing(Snapshot(self._db, self._tables.values())) as snapshot:
             require_numbers(snapshot.db, self._numeric_uses, self._statements, self._tables.values())
@@ -134,7 +134,7 @@ class Model:
         Raises:
             Infeasible: No plan satisfies all constraints.
             SolveTimeout: No plan was found in time, not even a greedy one.
-            DataError: A value cannot be calculated with, such as text in place of a number.
+            DataError: A value is unusable in a calculation, such as text in place of a number.
         """
         return self._solve(require_seconds("deadline", deadline), lambda snapshot: None)
 

@@ -71,7 +71,7 @@ class Placement:
         """Place all items on the members of a view, and write the plan with the token, in one transaction.
 
         This blocks: call it on a thread, not on an event loop. After an error the database is unchanged.
-        The block of a singleton that calls it through ``asyncio.to_thread`` ends only after the call.
+        The context of a singleton that calls it through ``asyncio.to_thread`` ends only after the call.
 
         Args:
             token: The leader's token, as :class:`rapid.singleton` passes it.
@@ -81,10 +81,10 @@ class Placement:
             The plan; None if this view or a newer one is placed already.
 
         Raises:
-            Superseded: A newer leader has written, or the token is of another cluster.
+            Superseded: A newer leader has written, or the token belongs to another cluster.
             Infeasible: No plan satisfies all constraints.
             SolveTimeout: No plan was found in time.
-            DataError: A value cannot be calculated with.
+            DataError: A value is unusable in a calculation.
             StateError: The connection has an open transaction, which stays open.
         """
         with self._transaction(token) as db:
@@ -121,7 +121,7 @@ class Placement:
     def adopt(self, token: FencingToken) -> None:
         """Accept leaders of this cluster from now on, although the tables were placed for another one.
 
-        This is an operator's decision: the old cluster must have stopped for good.
+        This is an operator's decision: the old cluster must have stopped permanently.
         """
         with self._transaction(token) as db:
             db.execute("DELETE FROM placed")

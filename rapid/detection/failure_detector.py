@@ -21,8 +21,9 @@ from rapid.values import public_value
 class FailureDetector(Protocol):
     """Decides whether one subject is faulty, from the outcomes of the probes that this member sends it.
 
-    Derive from this, or write a class with the same two names: ``Cluster(failure_detector=MyDetector)`` makes
-    one for each subject. Its decision may change with every outcome.
+    Derive from this, or write a class with ``record`` and ``faulty``:
+    ``Cluster(failure_detector=MyDetector)`` creates one for each *subject*, that is, each member that this
+    one probes. Its decision may change with every outcome.
 
     Both methods run on the protocol's thread, so they must not block or read a clock. A detector that raises
     is replaced by the default one.
@@ -33,11 +34,11 @@ class FailureDetector(Protocol):
 
         Args:
             answered: Whether the subject answered in time, and passed the health check if there is one.
-            now: Seconds on the subject's own clock, which never goes backwards and starts anywhere. One
-                ``settings.probe_interval`` passes on it for each probe, whatever happens. So a retry after a
-                refused connection, however soon, counts as much as a probe without an answer, and the time
-                that this process slept does not count. A refusal that comes late is also recorded for the
-                retries that were due meanwhile.
+            now: Seconds on a logical clock that is kept for this subject. It starts at an arbitrary value,
+                and advances by one ``settings.probe_interval`` for each probe, regardless of real time. So a
+                retry after a refused connection, however soon, counts as much as a probe without an answer,
+                and the time that this process slept does not count. A late refusal counts as several failed
+                probes.
         """
 
     @property
@@ -105,9 +106,9 @@ class ConsecutiveDetector:
 class PhiAccrualDetector:
     """A subject is faulty when its silence is improbable, given how it answered before.
 
-    This is the accrual detector of Hayashibara et al. (2004). It takes the times between answers as normally
-    distributed. When a probe fails, it computes ``phi = -log10(p)``, where p is the probability that an
-    answer comes even later than now. Until there are two answers, the time between the last two outcomes
+    This is the accrual detector of Hayashibara et al. (2004). It assumes that the times between answers are
+    normally distributed. When a probe fails, it computes ``phi = -log10(p)``, where p is the probability that
+    an answer comes even later than now. Until there are two answers, the time between the last two outcomes
     stands in for the mean interval.
 
     Use it where members differ, some near and some far: each is compared with its own past. It also adapts to
@@ -125,7 +126,7 @@ class PhiAccrualDetector:
     window: int = 100
     """Intervals between answers that are remembered, from 1 to 10000."""
     min_std: float = 0.1
-    """The least standard deviation to assume, as a multiple of the mean interval, above 0 and up to 100."""
+    """The minimum standard deviation to assume, as a multiple of the mean interval, above 0 and up to 100."""
     acceptable_pause: float = 2.5
     """A pause that is always tolerated, as a multiple of the mean interval, from 0 to 1000. It is added to
     the mean."""

@@ -46,25 +46,26 @@ class RapidChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has
             }
         }
 
-    A channel and its groups live in the process that has created it, and end with that. Messages have the
-    promises of :class:`rapid.messages`. A process without channels only sends, and never votes. Any thread,
-    event loop or forked child may send, which returns when the other workers have the message, or after 2 s
-    for a silent one.
+    A channel and its groups live in the process that has created it, and end with that process. Messages have
+    the guarantees of :class:`rapid.messages`. A process without channels only sends, and never votes. Any
+    thread, event loop or forked child may send, which returns when the other workers have the message, or
+    after 2 s if one does not answer.
 
     Named channels, which ``runworker`` reads, would have to store messages: they raise
     ``NotImplementedError``. ``ChannelFull`` is raised only for a channel of the sending process.
 
     Args:
         directory: Where the workers of this host find each other; see :func:`rapid.discovery.directory`.
-        cluster: In place of that, the application's member, a function that returns one, or the dotted path
-            of either. A member that has not started is started, and leaves with the layer.
+        cluster: Instead of a directory, the application's member, a function that returns one, or the dotted
+            path of either. A member that has not started is started, and leaves with the layer.
         prefix: Layers with the same prefix share their groups.
         expiry: Seconds after which an unread message is dropped.
         group_expiry: Seconds after which a channel that nobody reads leaves its groups.
-        capacity: The most unread messages of a channel.
+        capacity: The maximum number of unread messages of a channel.
         channel_capacity: Other capacities, by glob patterns of channel names.
         confirm: Whether sending waits for the other workers, which takes a round trip. With False it only
-            queues the message, so a crash or ``os._exit`` can lose that; the workers are then told of a gap.
+            queues the message, so a crash or ``os._exit`` can lose it; the workers are then told that they
+            may have missed messages.
         options: Arguments of :class:`rapid.Cluster`, such as ``cluster_name``, or ``seeds`` and ``listen``
             for several hosts.
 

@@ -43,7 +43,7 @@ def targets(
     """Return the members that provide a service, in the order of the view, with their :func:`target`.
 
     With ``role``, only members with that ``role`` in their metadata are returned, and with ``where`` only
-    those for which it holds. Sick members are left out.
+    those for which it returns True. Sick members are left out.
     """
     return _without_sick(_find_providers(view, key, role, where))
 
@@ -78,7 +78,7 @@ class _ChannelMethods(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  #
         """Return the channels that the next call could take."""
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
-        """Return the best state among the members that a call could go to; ``SHUTDOWN`` outside the block."""
+        """Return the best state among the members that a call could go to; ``SHUTDOWN`` while not open."""
         try:
             states = {channel.get_state(try_to_connect) for channel in self._find_candidates()}
         except StateError:
@@ -91,7 +91,7 @@ class _ChannelMethods(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  #
             await asyncio.sleep(_STATE_INTERVAL)
 
     async def channel_ready(self) -> None:
-        """Wait until a member that a call could go to is connected. Raises StateError outside the block."""
+        """Wait until a member that a call could go to is connected. Raises StateError outside the context."""
         while _State.READY not in [one.get_state(True) for one in self._find_candidates()]:  # noqa: ASYNC110
             await asyncio.sleep(_STATE_INTERVAL)
 
@@ -148,8 +148,8 @@ class FollowingChannel(_ChannelMethods):
         cluster: The member whose view is followed.
         key: The metadata key under which members publish the address of their service (see :func:`target`).
         role: Calls go only to members with this ``role`` in their metadata.
-        where: Calls go only to members for which this holds. It must be a function of the member alone.
-            Calls that have begun go on when it ceases to hold, so a member can drain.
+        where: Calls go only to members for which this returns True. It must depend only on the member.
+            Calls in progress continue when a member stops matching, so a member can drain.
         interceptors: Client interceptors of ``grpc.aio``, for the calls to all members.
         credentials: The credentials for the channels to the members. Without them the channels are insecure.
         options: The options for the channels to the members. Variables such as ``http_proxy`` are ignored
@@ -159,7 +159,7 @@ class FollowingChannel(_ChannelMethods):
     Raises:
         SettingsError: An argument is not valid.
         PlacementError: Raised by calls when no member provides the service.
-        StateError: Raised by calls outside of the block.
+        StateError: Raised by calls outside of the context.
     """
 
     def __init__(
@@ -215,7 +215,7 @@ class FollowingChannel(_ChannelMethods):
         await self.close()
 
     async def close(self, grace: float | None = None) -> None:
-        """Close all channels before the block ends. Their calls are cancelled after ``grace`` seconds."""
+        """Close all channels before the context ends. Their calls are cancelled after ``grace`` seconds."""
         if self._unsubscribe is not None and self._providers is not None:
             self._unsubscribe()
         self._providers = None

@@ -51,17 +51,17 @@ class _Inbox:
 class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio has no types
     """Connects the servers of several workers: ``AsyncServer(client_manager=RapidManager("/run/chat"))``.
 
-    It replaces ``AsyncRedisManager``, with the promises of :class:`rapid.messages`. A worker joins at its
+    It replaces ``AsyncRedisManager``, with the guarantees of :class:`rapid.messages`. A worker joins at its
     first connection. Call :meth:`close` at the shutdown, as in ``ASGIApp(sio, on_shutdown=manager.close)``;
     otherwise the others see a crash.
 
     A process without clients only sends, and never votes. Any thread, event loop or forked child may
-    ``emit``, which returns when the other servers have the event, or after 2 s for a silent one.
+    ``emit``, which returns when the other servers have the event, or after 2 s if one does not answer.
 
     Args:
         directory: Where the workers of this host find each other; see :func:`rapid.discovery.directory`.
-        cluster: In place of that, the application's member, or a function that returns one. A member that
-            has not started is started, and leaves with the manager.
+        cluster: Instead of a directory, the application's member, or a function that returns one. A member
+            that has not started is started, and leaves with the manager.
         channel: Servers with the same channel share their rooms.
         write_only: Whether this process only emits, as a script does.
         missed: A function without arguments, async or plain, that is called when the clients of this server
@@ -69,12 +69,13 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
         logger: As for the other managers.
         json: As for the other managers.
         confirm: Whether ``emit`` waits for the other workers, which takes a round trip. With False it only
-            queues the message, so a crash or ``os._exit`` can lose that; the workers are then told of a gap.
+            queues the message, so a crash or ``os._exit`` can lose it; the workers are then told that they
+            may have missed messages.
         options: Arguments of :class:`rapid.Cluster`, such as ``cluster_name``, or ``seeds`` and ``listen``
             for several hosts.
 
     Raises:
-        SettingsError: An argument is not valid, or the server is no ``AsyncServer``.
+        SettingsError: An argument is not valid, or the server is not an ``AsyncServer``.
     """
 
     name = "rapid"
@@ -108,7 +109,7 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
 
     @property
     def host_id(self) -> str:
-        """Tells this server's events from those of others, also of workers that were forked with it."""
+        """Distinguishes this server's events from those of other servers, including forked workers."""
         return f"{self._host_id}-{os.getpid():x}"
 
     @host_id.setter

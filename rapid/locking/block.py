@@ -22,24 +22,25 @@ from rapid.work.wakeup import Wakeup
 
 
 class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(...)
-    """Lock any name among the members that are in this block::
+    """Lock any name among the members that are in this context::
 
         async with rapid.locks(cluster) as locks:
             async with locks.hold(f"refresh:{user}", timeout=5) as held:
                 await refresh(user, held.token)
 
-    A lock lasts while its holder's lease does, whichever other member fails. Keep the block open for the
-    life of the member: entering and leaving it take a view change, and taking a lock takes none. Its end, and
-    the member's, cancel the holders and wait for them.
+    A lock lasts while its holder's lease does, even if other members fail. Keep the context open for the
+    life of the member: entering and exiting it each cost a view change, but acquiring a lock does not. When
+    it exits or the member closes, the tasks that hold locks are cancelled and awaited.
 
     Args:
-        cluster: The member, which must have started when the block is entered.
-        name: Blocks with different names have separate locks. A member enters each name once at a time.
+        cluster: The member, which must have started when the context is entered.
+        name: Contexts with different names have separate locks. A member can have only one open context with
+            each name.
 
     Raises:
         SettingsError: An argument is not valid.
-        StateError: The block is entered before the member has started, a second time, or beside another one
-            of this name.
+        StateError: The context is entered before the member has started, a second time, or at the same time
+            as another one of this name.
     """
 
     def __init__(self, cluster: Cluster, name: str = "") -> None:
@@ -69,30 +70,31 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
 
         Args:
             name: Any text of at most 255 bytes.
-            timeout: Seconds to wait; None for ever. With 0 or less, it waits for the answer alone.
-            limit: The most holders that this one tolerates, itself included.
+            timeout: Seconds to wait; None for no timeout. With 0 or less, it asks once and does not wait for
+                a holder to release the lock.
+            limit: The maximum number of simultaneous holders, including this one.
             cancel_tasks: Whether the tasks that the body has started, and did not wait for, are cancelled
-                before the lock is released or lost. By default they go on.
+                before the lock is released or lost. By default they keep running.
 
         Raises:
             WaitTimeout: The lock was not granted in time. The request is withdrawn.
-            LeaseLost: The lease, the block or the member was about to end. The body was cancelled.
+            LeaseLost: The lease, the context or the member was about to end. The body was cancelled.
             Overloaded: Too many locks are held or awaited.
             SettingsError: The name is too long, or another argument is not valid.
-            StateError: The block is not entered, or has ended meanwhile.
+            StateError: The context is not entered, or has ended meanwhile.
         """
         return cast("AbstractAsyncContextManager[HeldLock]", self._hold(name, timeout, limit, cancel_tasks))
 
     def try_hold(
         self, name: str, *, limit: int = 1, cancel_tasks: bool = False
     ) -> AbstractAsyncContextManager[HeldLock | None]:
-        """Hold a lock if it is free, and give None otherwise. The rest is as for :meth:`hold`."""
+        """Hold a lock if it is free, or yield None if it is not. Otherwise like :meth:`hold`."""
         return self._hold(name, 0, limit, cancel_tasks, optional=True)
 
     def hold_blocking(
         self, name: str, *, timeout: Duration | None = None, limit: int = 1
     ) -> AbstractContextManager[HeldLock]:
-        """Hold a lock of this block on a thread without an event loop; as :class:`rapid.blocking.locks`."""
+        """Hold a lock of this context on a thread without an event loop; as :class:`rapid.blocking.locks`."""
         return cast("AbstractContextManager[HeldLock]", self._service.hold_on_thread(name, timeout, limit))
 
     @asynccontextmanager

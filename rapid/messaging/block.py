@@ -68,12 +68,12 @@ def require_function(field: str, function: object, instead: str) -> None:
     require_callable(field, function, instead)
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise SettingsError(
-            field, f"{function!r} is a generator function, so calling it would not run it; expected {instead}"
+            field, f"{function!r} yields, and calling a generator does not run it; expected {instead}"
         )
 
 
 class messages:  # noqa: N801 - it reads like a function: async with rapid.messages(...)
-    """Exchange messages with the members that are in a block of the same name. It needs no lease or quorum::
+    """Exchange messages with the members in a context of the same name. It needs no lease or quorum::
 
         async def handle(sender: rapid.Member, payload: bytes) -> None:
             cache.pop(payload, None)
@@ -82,27 +82,28 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             peers.publish(b"user:42")
 
     A published message reaches each listener, this member included, **at most once and in its sender's
-    order**. Nothing is stored. Where a listener may lack a message, its ``missed`` is called, after the
+    order**. Nothing is stored. If a listener may have missed a message, its ``missed`` is called, after the
     sender's earlier messages and before its later ones.
 
     Args:
-        cluster: The member, which must have started when the block is entered.
-        name: The topic, of at most 255 bytes. A member enters each name once at a time.
+        cluster: The member, which must have started when the context is entered.
+        name: The topic, of at most 255 bytes. A member can have only one open context with each name.
         handle: ``handle(sender, payload)``, async or plain, gets each published message and each call. It
             gets one sender's messages one after the other; other senders' messages and calls run
-            concurrently. Its result, bytes or None, is the response to a call. Without it the block only
+            concurrently. Its result, bytes or None, is the response to a call. Without it the context only
             sends.
-        missed: A function without arguments, async or plain. It is called after a gap in a sender's
-            messages, after ``handle`` has raised for one, while a member is silent, when one is gone without
+        missed: A function without arguments, async or plain. It is called when some of a sender's messages
+            were lost, after ``handle`` has raised for one, while a member is silent, when one is gone without
             saying that it has sent everything, when two clusters merge, and when this member is evicted,
             loses the quorum or is closed.
-        queue_limit: The most bytes that wait to be sent, and again the most that wait for ``handle``. Each
-            message counts 128 bytes more than its payload. Beyond the limit the oldest are dropped.
+        queue_limit: The maximum number of bytes that wait to be sent. The same limit applies to the bytes
+            that wait for ``handle``. Each message counts 128 bytes more than its payload. Beyond the limit
+            the oldest are dropped.
 
     Raises:
         SettingsError: An argument is not valid.
-        StateError: The block is entered before the member has started, while it leaves, a second time, or
-            while this member is in another block of this name.
+        StateError: The context is entered before the member has started, while it leaves, a second time, or
+            while this member is in another context of this name.
     """
 
     def __init__(
@@ -204,7 +205,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         """Send a message to all listeners, this member included. It never waits; any thread may call it.
 
         Raises:
-            StateError: The block is not entered, or the member is closed.
+            StateError: The context is not entered, or the member is closed.
             TypeError: The payload is not bytes.
             ValueError: The payload exceeds 64 MiB.
         """
@@ -227,7 +228,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
         Raises:
             WaitTimeout: A listener has not confirmed them in time. They are still being sent.
-            StateError: The block is not entered, or has ended meanwhile.
+            StateError: The context is not entered, or has ended meanwhile.
         """
         timeout = to_seconds("timeout", timeout)
         self._require_open()
@@ -247,16 +248,16 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         Calls are not ordered, among each other or with published messages.
 
         Args:
-            member: A :class:`Member`, which means that very process, or the address of a member.
+            member: A :class:`Member`, which means exactly that process, or the address of a member.
             payload: The request, of at most 64 MiB.
-            timeout: Seconds to wait; None for ever.
+            timeout: Seconds to wait; None for no timeout.
 
         Raises:
-            NotExecuted: The handler did not run, for instance because the member is not in the block;
+            NotExecuted: The handler did not run, for instance because the member is not in the context;
                 :class:`Overloaded` when a limit was reached.
             OutcomeUnknown: The handler may have run.
             HandlerError: The handler raised an exception.
-            StateError: The block is not entered.
+            StateError: The context is not entered.
         """
         timeout = to_seconds("timeout", timeout)
         self._require_open()
@@ -284,11 +285,11 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
         Args:
             payload: The request, of at most 64 MiB.
-            timeout: Seconds to wait for each member; None for ever.
+            timeout: Seconds to wait for each member; None for no timeout.
             members: The members to call in place of the listeners. Each of them gets an entry.
 
         Raises:
-            StateError: The block is not entered.
+            StateError: The context is not entered.
         """
         timeout = to_seconds("timeout", timeout)
         self._require_open()

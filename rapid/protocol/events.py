@@ -16,8 +16,8 @@ class Evicted:
 
     With ``rejoining`` the member joins again by itself, under a new node id, as soon as its links are
     healthy; a :class:`rapid.ViewGap` brings its first view then. A voter that has kept its seat returns under
-    the same node id. :class:`RejoinDelayed` reports that this takes long, and :class:`RejoinFailed` that it
-    was given up. Without ``rejoining`` this is the last change.
+    the same node id. :class:`RejoinDelayed` reports that this takes long, and :class:`RejoinFailed` that the
+    member has given up. Without ``rejoining`` this is the last change.
     """
 
     cluster_id: str
@@ -33,13 +33,13 @@ class Evicted:
 class RejoinDelayed:
     """This evicted member has not been readmitted yet, and keeps trying.
 
-    Reported after ``settings.join_warning`` seconds, and again after twice as long each time.
+    Reported after ``settings.join_warning`` seconds, and then at intervals that double.
     """
 
     waited: float
     """Seconds since the eviction."""
     reason: str
-    """The reason for the delay, as text for people."""
+    """The reason for the delay, as human-readable text."""
 
 
 @public_value
@@ -47,11 +47,11 @@ class RejoinDelayed:
 class RejoinFailed:
     """This evicted member has given up joining again. It is closed, and this is the last change.
 
-    Either ``settings.rejoin_timeout`` is over, or all members that were asked refused this one for good.
+    Either ``settings.rejoin_timeout`` is over, or all members that were asked refused this one permanently.
     """
 
     reason: str
-    """The reason for giving up, as text for people."""
+    """The reason for giving up, as human-readable text."""
 
 
 @public_value

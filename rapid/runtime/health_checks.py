@@ -13,7 +13,7 @@ from rapid.overlay.member import Endpoint, Member, NodeId
 
 HealthCheck = Callable[[Member], Awaitable[bool]]
 """Returns whether a member is healthy. Awaited on the library's own event loop and thread: it must not
-block, and cannot use what belongs to another event loop."""
+block, and cannot use objects of another event loop."""
 
 Process = tuple[Endpoint, NodeId]
 """A process's identity: endpoint and node id."""

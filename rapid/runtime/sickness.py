@@ -36,7 +36,7 @@ class SelfCheck:
         timeout: Seconds after which a check fails; half the interval by default. An async function is then
             cancelled. No check begins while another one runs.
         failures: How many failures in a row make the member sick.
-        passes: How many passes in a row make it well again.
+        passes: How many passes in a row make it healthy again.
 
     Raises:
         SettingsError: An argument is out of range, or the function needs arguments.
@@ -63,7 +63,7 @@ class SelfCheck:
         self.failures: int = failures
         """The failures in a row that make the member sick."""
         self.passes: int = passes
-        """The passes in a row that make it well again."""
+        """The passes in a row that make it healthy again."""
 
 
 class Sickness:

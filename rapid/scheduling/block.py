@@ -51,7 +51,7 @@ def read_clock() -> int:
 class schedule:  # noqa: N801 - it reads like a function: async with rapid.schedule(...)
     """Start a job once in the cluster for each tick: ``async with rapid.schedule(cluster, job, every=60):``.
 
-    One of the members that have entered the block calls ``job(tick, token)``, as exclusive work. Ticks run
+    One of the members that have entered the context calls ``job(tick, token)``, as exclusive work. Ticks run
     one at a time and in order, also after a failover and when a job outlasts its period. The members agree on
     each tick before it starts, which costs one view change, and a second one with ``at_least_once``.
 
@@ -61,7 +61,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
     A duration is a number of seconds, a ``timedelta``, or text such as ``"5m"``.
 
     Args:
-        cluster: The member, which must have started when the block is entered.
+        cluster: The member, which must have started when the context is entered.
         job: The async function. It gets the tick as an aware ``datetime``, and a :class:`FencingToken`.
         every: The period. Ticks are its multiples since the Unix epoch. It must be at least twice
             ``settings.batch_max_delay``: 1 s by default.
@@ -75,15 +75,15 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         at_least_once: Whether to repeat a tick, however late, when its member failed or lost its lease
             before the job ended. By default a tick starts at most once.
         role: Only members with this ``role`` in their metadata run the job.
-        where: Only members for which this holds run the job.
-        handoff_timeout: How long a running job gets to finish when the schedule moves or the block ends.
+        where: Only members for which this returns True run the job.
+        handoff_timeout: How long a running job gets to finish when the schedule moves or the context ends.
             It is cancelled afterwards.
         cancel_tasks: Whether the tasks that jobs have started, and did not wait for, are cancelled when this
-            member's lease lapses or the schedule moves. By default they go on, and are reported.
+            member's lease lapses or the schedule moves. By default they keep running, and are reported.
 
     Raises:
         SettingsError: An argument is not valid.
-        StateError: The block is entered before the member has started, or a second time, or this member has
+        StateError: The context is entered before the member has started, or a second time, or this member has
             another job under its name.
     """
 

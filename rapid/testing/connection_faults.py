@@ -19,7 +19,7 @@ class ConnectionFaults(VirtualFaults):
     """The part of :class:`VirtualNetwork` that breaks some connections of a link, and leaves the others."""
 
     def firewall(self, source: Hosts, target: Hosts, *, reject: bool = False) -> ActiveFault:
-        """Stop new connections in one direction. Open connections live on, and so does the other direction.
+        """Stop new connections in one direction. Open connections and the other direction keep working.
 
         Args:
             source: The hosts that cannot connect: a member, an address, a list of these, or None for all.

@@ -20,7 +20,7 @@ class Fault:
     """One fault for :meth:`VirtualNetwork.inject_faults`. The report of a failure prints these."""
 
     kind: str
-    """One of the kinds of that method."""
+    """One of the ``kinds`` of :meth:`VirtualNetwork.inject_faults`."""
     hosts: Located | Iterable[Located] | None
     """The victims: a name such as ``"m2"``, a member, or a list. For a fault of links, None means all."""
     _: KW_ONLY

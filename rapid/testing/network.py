@@ -102,7 +102,7 @@ class Network:
         """Start a member that joins the others, and return it.
 
         Args:
-            listen: Its address; by default a new one. Give that of a crashed member to restart it.
+            listen: Its address; by default a new one. Give the address of a crashed member to restart it.
             options: Further arguments of :class:`rapid.Cluster`.
         """
         listen = self.address() if listen is None else listen

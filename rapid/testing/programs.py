@@ -21,7 +21,7 @@ BACKOFF = 1.0
 
 
 class Program:
-    """Your program on one host, as :meth:`VirtualNetwork.launch` returns it. Faults take it as a member."""
+    """Your program on one host, as :meth:`VirtualNetwork.launch` returns it. It can be a fault's target."""
 
     def __init__(self, network: VirtualHosts, address: str, main: Callable[[str], Awaitable[object]]) -> None:
         self._network, self._address, self._main = network, address, main

@@ -41,7 +41,8 @@ def virtual(
     Args:
         test: The test, when the decorator is used without arguments.
         settings: The default settings of the members.
-        seeds: How many seeds to run, from 0 on, or which. ``pytest --rapid-seeds`` replaces them.
+        seeds: The number of seeds to run, starting at 0, or a list of seeds. ``pytest --rapid-seeds``
+            replaces them.
         options: Further arguments of :class:`VirtualNetwork`.
     """
     if not isinstance(seeds, Iterable):

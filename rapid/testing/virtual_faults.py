@@ -47,7 +47,7 @@ class VirtualFaults(VirtualHosts):
             silent: Whether the hosts lose power. Otherwise their connections break and their ports refuse.
 
         Returns:
-            The fault. Its end starts the programs again, as often as they fail to join.
+            The fault. Ending it restarts the programs, and retries until they have joined.
         """
         hosts = self._announce("power off" if silent else "crash", members)
         fault = self._track("crash", hosts, partial(self._revive, hosts))
@@ -57,7 +57,7 @@ class VirtualFaults(VirtualHosts):
         return fault
 
     async def stop(self, *members: Located, grace: Duration = 30.0) -> ActiveFault:
-        """End programs in good order, as a deployment does with SIGTERM, and wait for their processes to end.
+        """End programs gracefully, as a deployment does with SIGTERM, and wait for their processes to end.
 
         An ``app`` or a launched program is cancelled, and a web server shuts down. The member then hands its
         work off and leaves, unless it is durable.
@@ -67,7 +67,7 @@ class VirtualFaults(VirtualHosts):
             grace: Seconds after which a process is killed.
 
         Returns:
-            The fault. Its end starts the programs again.
+            The fault. Ending it restarts the programs.
         """
         require_positive("grace", grace := require_seconds("grace", grace))
         programs = [self._program(self._host(member)) for member in members]
@@ -109,12 +109,12 @@ class VirtualFaults(VirtualHosts):
         return await program._restart()
 
     def suspend(self, *members: Located, sleep: bool = False) -> ActiveFault:
-        """Stop processes until :meth:`resume` or the end of the fault, as SIGSTOP does. Their clocks go on.
+        """Stop processes until :meth:`resume` or the end of the fault, as SIGSTOP does. Clocks keep running.
 
         Args:
             members: The members or addresses.
             sleep: Whether the whole hosts sleep. Then ``loop.time()`` and all timers stand still, as on
-                Linux, while leases and the wall clock go on.
+                Linux, while leases and the wall clock advance.
         """
         hosts = self._announce("put to sleep" if sleep else "suspend", members)
         stopped = {host: host.process for host in hosts if not host.process.is_dead}
@@ -133,7 +133,7 @@ class VirtualFaults(VirtualHosts):
         return fault
 
     def resume(self, *members: Located) -> None:
-        """Let suspended processes go on."""
+        """Resume suspended processes."""
         for host in self._announce("resume", members):
             if not host.process.is_dead:
                 host.process.resume()
@@ -142,7 +142,7 @@ class VirtualFaults(VirtualHosts):
         self._wires.changed()
 
     def block(self, member: Located, seconds: Duration) -> ActiveFault:
-        """Block the application's event loop, as ``time.sleep()`` would. The library's thread goes on."""
+        """Block the application's event loop, as ``time.sleep()`` would. The library's thread still runs."""
         require_positive("seconds", seconds := require_seconds("seconds", seconds))
         (host,) = self._announce(f"block for {seconds:g} s the event loop of", [member])
         host.process.block()
@@ -203,8 +203,8 @@ class VirtualFaults(VirtualHosts):
         Args:
             source: A member, an address, a list of these, or None for all hosts.
             target: The same.
-            latency: Seconds for one way, or the least and the most. At first 0.2 to 1 ms.
-            bandwidth: Bytes per second for each pair of hosts, shared by its connections. At first ``inf``.
+            latency: Seconds for one way, or a pair (minimum, maximum). Initially 0.2 to 1 ms.
+            bandwidth: Bytes per second for each pair of hosts, shared by its connections. Initially ``inf``.
             loss: The fraction of packets that are lost, from 0 to 1. As in TCP, a lost packet is sent again
                 after a timeout that doubles from 0.2 s, and holds up the rest of its connection.
             both: Whether the opposite direction gets the same.

@@ -40,9 +40,9 @@ MOST_FAULTS = 100
 
 
 class VirtualNetwork(ConnectionFaults, Network):
-    """Runs real members and your asyncio code on a virtual clock. One seed gives one run, in any process.
+    """Runs real members and your asyncio code on a virtual clock. The same seed gives the same run.
 
-    Each address is a host with its own clocks and one process. A member, the blocks entered on it, its
+    Each address is a host with its own clocks and one process. A member, the contexts entered on it, its
     ``app`` and the tasks of :meth:`spawn` belong to that process, and share its faults. No fault touches the
     function that :meth:`run` runs. Use the methods within that function; in pytest, see :func:`virtual`.
 
@@ -55,7 +55,7 @@ class VirtualNetwork(ConnectionFaults, Network):
         eager: Whether the application's tasks start eagerly. Needs Python 3.12.
         time_limit: Virtual seconds after which the run fails, because members never run out of timers.
         strict: Whether an exception of a job, shard, handler or subscriber fails the run. The library itself
-            logs it and goes on.
+            only logs it.
         inline_threads: Whether a function for ``asyncio.to_thread()``, an executor or AnyIO's threads, such
             as a ``def`` endpoint, is called on the event loop. It takes no time, and no fault interrupts it.
         shrink: Whether a run that fails under :meth:`inject_faults` is repeated with fewer faults.
@@ -186,15 +186,15 @@ class VirtualNetwork(ConnectionFaults, Network):
         of these faults with which it still fails.
 
         Args:
-            seconds: How long faults go on.
-            kinds: Some of ``"crash"``, ``"power_off"``, ``"restart"`` (in good order), ``"suspend"``,
+            seconds: How long to inject faults.
+            kinds: Some of ``"crash"``, ``"power_off"``, ``"restart"`` (gracefully), ``"suspend"``,
                 ``"sleep"``, ``"block"``, ``"partition"``, ``"cut"``, ``"loss"``, ``"slow"``, ``"drift"`` and
                 ``"jump"``, which are the default, and of ``"firewall"``, ``"reject"``, ``"egress"``,
                 ``"sever"``, ``"mtu"``, ``"balance"`` and ``"proxy"``; or ``"all"``. A mapping gives each a
                 weight. A kind of your own is an async function of the victim's address and the fault's
                 seconds.
             intensity: How many faults are in effect at once on average, unless the quorum forbids them.
-            longest: The most seconds that a fault lasts. Short faults are more frequent.
+            longest: The maximum number of seconds that a fault lasts. Short faults are more frequent.
             keep_quorum: Whether a majority of the voters always stays healthy, and no member starts while
                 it is cut off. Without it the cluster may stop, or be replaced by a new one.
             members: The possible victims; by default all that were added, launched or served and still run.
@@ -203,7 +203,7 @@ class VirtualNetwork(ConnectionFaults, Network):
                 running members, and then stay so for three probe intervals. With 0 the call does not wait.
 
         Returns:
-            The faults that struck.
+            The faults that were injected.
 
         Raises:
             WaitTimeout: The cluster has not recovered by itself.

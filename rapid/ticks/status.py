@@ -19,16 +19,16 @@ class ScheduleStatus:
     rule: str | None
     """The period, or the cron expression and its time zone. None after a reset or a write of 0.2.0."""
     job: str | None
-    """The module and the name of the function; None like ``rule``."""
+    """The module and the name of the function. None whenever ``rule`` is None."""
     done_until: datetime | None
     """Every tick up to this time has started or was missed. None if the record is damaged."""
     next_tick: datetime | None
     """The next tick from now on; None if this member cannot compute it."""
     members: int
-    """The number of members that have entered the block."""
+    """The number of members that have entered the context."""
     running_on: Endpoint | None
     """The member on which the job runs at the moment."""
     hung: bool
     """Whether that job keeps later ticks waiting for too long."""
     problem: str | None
-    """What needs an operator's attention, for people."""
+    """A human-readable description of any problem that needs an operator's attention."""

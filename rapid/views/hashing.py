@@ -67,7 +67,7 @@ class HashRing:
         members: The members that may own keys.
         replicas: How many members own a key.
         weight: The metadata key of a member's weight; None for equal weights. A member's share is in
-            proportion to that number. It is 1 when there is none or it is not a number from 0 up, and a
+            proportion to that number. The weight is 1 if it is missing, negative or not a number, and a
             member with 0 owns nothing.
         zone: The metadata key of a member's failure domain, such as its rack; None for no zones.
 
@@ -88,7 +88,7 @@ class HashRing:
         self.replicas: int = _count("replicas", replicas)
         """How many members own a key."""
         self.members: tuple[Member, ...] = tuple(member for _, member in able)
-        """Those that may own keys, by weight and endpoint."""
+        """The members that may own keys, ordered by weight and endpoint."""
         self._names = [str(member.endpoint).encode() for member in self.members]
         self._weights = [w for w, _ in able]
         self._zones = ["" if zone is None else member.metadata.get(zone, "") for member in self.members]
@@ -106,7 +106,7 @@ class HashRing:
         """Return the member that owns the key.
 
         Args:
-            key: A str, bytes, an int, or a tuple of these. Equal keys have the same owner; so have 7 and "7".
+            key: A str, bytes, an int, or a tuple of these. Equal keys have the same owner; so do 7 and "7".
 
         Raises:
             PlacementError: No member may own a key.

@@ -13,11 +13,11 @@ class LockStatus:
     """A lock that one member holds or awaits; see :meth:`rapid.Cluster.survey_locks`."""
 
     block: str
-    """The name of the block of locks."""
+    """The name of the ``rapid.locks`` context."""
     name: str
     """The name of the lock."""
     limit: int
-    """The most holders that this request tolerates."""
+    """The maximum number of simultaneous holders that this request allows."""
     token: str | None
     """The text of the :class:`LockToken`; None while the request waits."""
     seconds: float

@@ -13,7 +13,7 @@ from rapid.views.hashing import HashRing, Key, checked_keys, require_ring
 from rapid.views.view import Change, View, ViewChange, ViewGap
 
 Keys = Iterable[Key] | Callable[[], Iterable[Key]]
-"""The keys to follow: the same ones for ever, or a function that gives those there are at the time."""
+"""The keys to follow: a fixed collection, or a function that returns the current keys."""
 MakeRing = Callable[[View], HashRing]
 """Returns the ring of a view, for example with only some of its members."""
 
@@ -29,7 +29,7 @@ class RingChange(Generic[Key]):
     ring: HashRing
     """The ring of that view; without members while this member is evicted."""
     before: HashRing
-    """The ring of the view before; without members where this member cannot know the owners before."""
+    """The ring of the previous view. It is empty if this member cannot know the previous owners."""
     gained: tuple[Key, ...]
     """Keys that this member owns now and did not own before. After views were skipped, these are all keys
     that it owns: another member may have owned them in between."""

@@ -32,13 +32,13 @@ class MemberState(StrEnum):
     QUORUM_LOST = "quorum_lost"
     """It does not reach a majority of the voters: the view may hold members that are gone."""
     EVICTED = "evicted"
-    """The cluster went on without it, and it is joining again."""
+    """The cluster has removed the member, and it is joining again."""
     MERGING = "merging"
     """It is moving to a higher-ranking cluster, which has admitted it."""
     LEAVING = "leaving"
     """It has begun to leave."""
     CLOSED = "closed"
-    """It has left, was closed, was evicted for good, could not join again, or failed. This is final."""
+    """It has left, was closed, was evicted permanently, could not join again, or failed. This is final."""
 
     @property
     def is_ready(self) -> bool:
@@ -47,7 +47,7 @@ class MemberState(StrEnum):
 
     @property
     def is_live(self) -> bool:
-        """Whether it may be a member, now or later: only a new process replaces one that is closed."""
+        """Whether the member is not closed, so that it is in a cluster or may still join one."""
         return self is not MemberState.CLOSED
 
     def after(self, change: Change) -> MemberState:
@@ -79,9 +79,9 @@ class MemberStatus:
     view: View | None
     """The newest view; None before the first."""
     reason: str | None = None
-    """Why the member is out of the view, has no quorum, does no exclusive work or was closed, for people."""
+    """Why the member is out of the view, has no quorum, does no exclusive work or was closed, as text."""
     hung: bool = False
-    """Whether the event loop of a singleton or of shards does not respond; ``reason`` names the block."""
+    """Whether the event loop of a singleton or of shards does not respond; ``reason`` names the context."""
     missing_voters: tuple[Endpoint, ...] = ()
     """Up to 20 silent voters while the quorum is lost; ``reason`` says how many of them are needed."""
     outranked_by: str | None = None
@@ -104,8 +104,8 @@ class MemberStatus:
     health_check_differs: tuple[Endpoint, ...] = ()
     """This member's observers that have a ``health_check`` while it has none, or the reverse."""
     tls_warnings: tuple[str, ...] = ()
-    """Texts for people: a doubtful secret, new files that cannot be used, and the peers whose secret or TLS
-    differs. The member stays ready."""
+    """Human-readable warnings about a doubtful secret, new files that cannot be used, and the peers whose
+    secret or TLS differs. The member stays ready."""
 
     @property
     def is_ready(self) -> bool:

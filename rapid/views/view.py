@@ -90,12 +90,12 @@ class View:
 
     @property
     def offers(self) -> Mapping[Endpoint, tuple[Offer, ...]]:
-        """The blocks of exclusive work that members have entered, each with its ``kind`` and ``name``."""
+        """The contexts of exclusive work that members have entered, each with its ``kind`` and ``name``."""
         return self._offers
 
     @property
     def follows_offers(self) -> bool:
-        """Whether items go only to members that offer their block. False while 0.1.0 is a member."""
+        """Whether items go only to members that offer their context. False if a member runs 0.1.0."""
         return self._follows_offers
 
     @property
@@ -199,12 +199,12 @@ class View:
     ) -> Member | None:
         """Return the leader, which is the same for all members that hold this view.
 
-        The leader stays when others are removed, and is replaced by one that joins n others with a
+        The leader stays when others are removed. A member that joins n others becomes the leader with a
         probability of 1 / (n + 1). Members that hold different views may have different leaders.
 
         Args:
             role: Only members with this ``role`` in their metadata are eligible.
-            where: Only members for which this holds are eligible. It must be a function of the member alone.
+            where: Only members for which this returns True are eligible. It must depend only on the member.
             name: Each name has a leader of its own, so that several tasks do not all fall to one member.
 
         Returns:
@@ -232,22 +232,22 @@ class View:
             weight: The metadata key of a member's weight; None for equal weights.
             zone: The metadata key of a member's zone; None for no zones.
             role: Only members with this ``role`` in their metadata are in the ring.
-            where: Only members for which this holds are in the ring. It must be a function of the member
-                alone.
+            where: Only members for which this returns True are in the ring. It must depend only on the
+                member.
         """
         if where is None:
             return self._rings(replicas, weight, zone, role)
         return _ring_of(placement.eligible(self.members, None, where), replicas, weight, zone, role)
 
     def offering(self, kind: str, name: str = "") -> View:
-        """Return this view with only the members that may get items of a block.
+        """Return this view with only the members that may get items of a context.
 
         Where members disagree on an assignment that depends on the whole list of shards, the largest group
         counts.
 
         Args:
             kind: ``"shards"``, or ``"singleton"`` for an exclusive one.
-            name: The name of the block.
+            name: The name of the context.
         """
         if not self.follows_offers:
             return replace(self, members=tuple(member for member in self.members if not is_idle(member)))
@@ -288,7 +288,7 @@ class ViewChange:
     """One agreed change, and the view that it led to.
 
     A change without joins, removals and updates records a tick of a schedule or a placement plan, or is an
-    epoch reset: the members agreed, after a failure of the network that is over, that all of them are there.
+    epoch reset: the members agreed, after a temporary network failure, that all of them are still present.
     The first change that a reader is given has all members of its view in ``joined``: applying the changes in
     order to an empty set always gives the view.
     """
@@ -301,8 +301,8 @@ class ViewChange:
     """The members that were removed, each with its metadata and whether it left on purpose (``left``) or
     failed."""
     updated: tuple[Member, ...] = ()
-    """The members whose metadata, vote or offered work have changed, as they are now. The view before has
-    them as they were."""
+    """The members whose metadata, vote or offered work have changed, with their new values. The previous view
+    has the old values."""
 
     @property
     def changes_members(self) -> bool:

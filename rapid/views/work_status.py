@@ -13,13 +13,13 @@ SAMPLE = 100
 @public_value
 @dataclass(frozen=True, slots=True)
 class WorkStatus:
-    """One singleton or one block of shards on one member; see :attr:`rapid.Cluster.work`."""
+    """One singleton or one ``rapid.shards`` context on one member; see :attr:`rapid.Cluster.work`."""
 
     kind: str
     """``"shards"``, ``"singleton"`` or ``"locks"``. Of locks, ``items`` and ``owned`` count this member's
     requests, and ``running`` the granted ones."""
     name: str
-    """The name of the block."""
+    """The name of the context."""
     items: int
     """The number of items in the whole cluster: 1 for a singleton."""
     owned: int
@@ -33,4 +33,4 @@ class WorkStatus:
     failing: int
     """The number of items whose function has just failed on this member."""
     hung: bool
-    """Whether the event loop of the block does not respond, or the job of a schedule does not end."""
+    """Whether the event loop of the context does not respond, or the job of a schedule does not end."""

@@ -26,29 +26,29 @@ COUNT_LIMIT = 1_000_000
 class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with rapid.shards(...)
     """Run functions for each shard that this member owns: ``async with rapid.shards(...) as block:``.
 
-    Each view gives each shard to one of the members that have entered a block of this name. The owner calls
+    Each view gives each shard to one of the members that have entered a context of this name. The owner calls
     ``restore``, then runs ``run`` and answers calls with ``handle``. **Each shard runs on at most one
     member**, even when a member is cut off, stopped or slow, provided that the functions end when they are
     cancelled and that clocks run at most 10 % fast or slow.
 
-    When a shard moves by plan (a member joins, leaves or ends its block), the owner finishes the calls in
+    In a planned move (a member joins, leaves or ends its context), the owner finishes the calls in
     flight, awaits ``drain``, cancels ``run``, awaits ``save`` and passes the state on. When a member fails,
     its shards begin elsewhere 1.1 leases after its removal, without state. A member that
     cannot reach a majority cancels all functions before the others begin.
 
-    All members must pass the same ``ring``. A block with neither ``run`` nor ``handle`` takes no shards: it
+    All members must pass the same ``ring``. A context with neither ``run`` nor ``handle`` owns no shards: it
     only looks up and calls their owners.
 
     Args:
-        cluster: The member, which must have started when the block is entered.
+        cluster: The member, which must have started when the context is entered.
         names: The shards, as strings, bytes, integers or tuples of these; or a number n, for the shards 0 to
             n - 1; or an async function that returns the member of each shard in a view, such as
             ``{"orders-1": "10.0.0.5:7400"}``. All members must get the same answer for the same view. Until
             the answer comes, each member keeps its shards for as long as its lease lasts.
         run: ``async def run(shard, token)`` does the work of a shard. The token is that of the newest view at
             the call. If ``run`` returns, it is not called again until the shard has left and returned.
-        name: Identifies the block in the cluster. Blocks with different names are independent.
-        ring: Makes the ring of a view, such as ``lambda view: view.ring(role="worker")``.
+        name: Identifies the context in the cluster. Contexts with different names are independent.
+        ring: Returns the ring of a view, such as ``lambda view: view.ring(role="worker")``.
         even: Whether the members' numbers of shards differ by at most one. Weights are ignored then, and a
             change of members moves more shards.
         handle: ``async def handle(shard, payload: bytes, token) -> bytes`` answers :meth:`call`. Calls run
@@ -63,24 +63,24 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             ``settings.lease`` if that is longer.
         retry: Seconds before ``run``, ``restore`` or the placing function is called again after an exception.
             The pause doubles with each failure, up to 32 times this value. With None, the exception cancels
-            the block and is raised from it.
+            the context and is raised from it.
         move_after: After this many failures in a row, the shard moves to another member, and stays away until
-            this block ends. With None, a failing shard never moves.
+            this context ends. With None, a failing shard never moves.
         hung_after: Seconds for which the event loop may be blocked before the member reports a hang, and
             stops being ready.
         move_when_hung: Whether a hang also moves the shards to other members. The code that blocks the loop
             cannot be cancelled, so it may overlap with the next owner.
         successor_timeout: Seconds for which the last owner of a shard keeps its saved state, waiting for
-            another member to enter the block. Set it to keep state through a reload. By default the owner
+            another member to enter the context. Set it to keep state through a reload. By default the owner
             waits 1 s, and only if other members stay in the cluster.
         cancel_tasks: Whether every task that the functions have started ends when the lease lapses or the
-            shard moves. By default only the tasks that they wait for do, as in a task group. Other tasks go
-            on, because they may serve the whole process, like those of a connection pool.
+            shard moves. By default only the tasks that they wait for do, as in a task group. Other tasks keep
+            running, because they may serve the whole process, like those of a connection pool.
 
     Raises:
         SettingsError: An argument is not valid.
-        StateError: The block is entered before the member has started, a second time, or beside another
-            block of its name.
+        StateError: The context is entered before the member has started, a second time, or at the same time
+            as another context of its name.
     """
 
     _successor_grace = SUCCESSOR_GRACE
@@ -162,7 +162,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         All members that hold this view give the same answer. The owner may still wait for its predecessor.
 
         Raises:
-            PlacementError: The block has no such shard.
+            PlacementError: The context has no such shard.
         """
         self._require_shard(shard)
         return self._find_owner(shard)
@@ -173,7 +173,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         The hash is fixed, and the order of ``names`` does not matter. Another set of shards remaps most keys.
 
         Raises:
-            PlacementError: The block has no shards.
+            PlacementError: The context has no shards.
         """
         if isinstance(self._assignment, Assignment):
             items = self._assignment.items
@@ -193,12 +193,13 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
     ) -> bytes:
         """Run ``handle`` on the owner of a shard, and return its response.
 
-        A call that meets a move waits and follows it. A call that may have run is never repeated.
+        If the shard is moving, the call waits and then goes to the new owner. A call that may have run is
+        never repeated.
 
         Args:
             shard: The shard.
             payload: The request. It and the response may have 64 MiB each.
-            timeout: Seconds to wait; None for ever.
+            timeout: Seconds to wait; None for no timeout.
 
         Raises:
             NotExecuted: The handler did not run, so the call is safe to repeat. It is :class:`Overloaded`
@@ -207,8 +208,8 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             HandlerError: The handler raised an exception, or its response is too large.
             TypeError: The payload is not bytes, a bytearray or a memoryview.
             ValueError: The payload is too large.
-            PlacementError: The block has no such shard. A shard that a placing function has never returned
-                may still come, so its call waits.
+            PlacementError: The context has no such shard. A shard that a placing function has never returned
+                may still appear, so its call waits.
         """
         self._require_shard(shard)
         return await self._call(shard, payload, to_seconds("timeout", timeout))

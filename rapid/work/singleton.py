@@ -52,15 +52,15 @@ def _without_item(function: Any) -> Any:
 class singleton(Block[str]):  # noqa: N801 - it reads like a function: async with rapid.singleton(...)
     """Run an async function on the leader only: ``async with rapid.singleton(cluster, run):``.
 
-    While this member is the leader of its newest view, the block runs ``run(token)`` as a task. That task is
-    cancelled as soon as the member cannot be sure that it leads: when another becomes the leader, when it
+    While this member is the leader of its newest view, the context runs ``run(token)`` as a task. That task
+    is cancelled as soon as the member cannot be sure that it leads: when another becomes the leader, when it
     is evicted, leaves, is closed or moves to another cluster, when it has missed views, and when it loses its
     quorum. ``run`` is called again when the member leads again. If ``run`` returns, it is not called again
     until the member has lost and regained the lead.
 
     **Without ``exclusive``, it may run on two members for a while.** A leader that is cut off does not know
     yet of the new one; only a resource that checks the token rejects its writes. With ``exclusive=True``
-    it runs on at most one member, chosen among those that have entered the block, and it can take calls and
+    it runs on at most one member, chosen among those that have entered the context, and it can take calls and
     hand off state like one shard of :class:`rapid.shards`. Use :meth:`owner` to find that member.
 
     Within one process, two calls of ``run`` never overlap. Readers and subscribers of ``cluster`` get the
@@ -68,15 +68,15 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
     the work having stopped. They do not wait for a hand-off, and ``cluster.view`` does not wait at all.
 
     Args:
-        cluster: The member, which must have started when the block is entered.
+        cluster: The member, which must have started when the context is entered.
         run: The async function. Its argument is the :class:`FencingToken` of the view in which the call
             began: pass it to whatever ``run`` changes.
         role: Only members with this ``role`` in their metadata are eligible; see :meth:`View.leader`.
-        where: Only members for which this holds are eligible.
+        where: Only members for which this returns True are eligible.
         name: Each name has a leader of its own.
         stop_on_quorum_lost: Whether ``run`` is cancelled when the quorum is lost.
         retry: Seconds before ``run`` is called again after an exception, which is logged. The pause doubles
-            with each failure, up to 32 times this value. With None, the exception cancels the block and is
+            with each failure, up to 32 times this value. With None, the exception cancels the context and is
             raised from it.
         grace: Seconds that ``run`` may take to end once it is cancelled. With ``exclusive`` it has until the
             lease ends.
@@ -92,13 +92,13 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         move_after: The number of failures in a row after which the work moves to another member.
         hung_after: Seconds for which the event loop may be blocked before the member stops being ready.
         move_when_hung: Whether such a hang also moves the work to another member.
-        successor_timeout: Seconds for which saved state waits when no other member has entered the block.
+        successor_timeout: Seconds for which saved state waits when no other member has entered the context.
         cancel_tasks: Whether tasks that the functions do not wait for are cancelled when the lease lapses or
             the singleton moves.
 
     Raises:
         SettingsError: An argument is not valid.
-        StateError: The block is entered before the member has started, or a second time.
+        StateError: The context is entered before the member has started, or a second time.
     """
 
     def __init__(

@@ -97,8 +97,8 @@ class _Shards(shards[Any]):
 def accepts_events(scope: Scope) -> bool:
     """Return whether a request accepts ``text/event-stream``.
 
-    With ``ShardMiddleware(stream=accepts_events)``, each such request is a stream, whatever its response is
-    and however late that begins. Any client can then avoid the ``timeout`` by sending that header.
+    With ``ShardMiddleware(stream=accepts_events)``, each such request is a stream, regardless of its
+    response's type or delay. Any client can then avoid the ``timeout`` by sending that header.
     """
     return scope["type"] == "http" and EVENT_STREAM in header(scope, b"accept")
 
@@ -112,7 +112,7 @@ class ShardMiddleware:
     what outer middleware has put in its scope.
 
     A request with a key runs under the owner's lease, and finds ``shard`` and ``fencing_token`` in
-    ``request.state``. Every request finds the block of :func:`rapid.shards` there as ``shards``. Responses
+    ``request.state``. Every request finds the context of :func:`rapid.shards` there as ``shards``. Responses
     are buffered until the application returns, which includes background tasks. A response without a
     ``Content-Length`` becomes a stream instead, if it has events that the request accepts, or once it
     outgrows ``body_limit``.
@@ -130,22 +130,23 @@ class ShardMiddleware:
         key: A path with one placeholder, such as ``"/tenants/{tenant}"``, which also covers the paths below
             it. The key follows the type that the route of Starlette or FastAPI gives it, so ``42`` and
             ``042`` are one ``int``; for other frameworks write ``{tenant:int}``, ``:float`` or ``:uuid``. Or
-            a function of the ASGI scope that returns the key, or None. A request without a key is served
-            where it arrives.
+            a function that takes the ASGI scope and returns the key, or None. A request without a key is
+            served where it arrives.
         shards: The number of shards, or their names. It must be equal on all replicas.
-        name: The name of the block.
+        name: The name of the context.
         run: Runs for each shard while this member owns it, as in :func:`rapid.shards`.
-        stream: A function of the ASGI scope that tells whether an HTTP request is a stream from its start,
-            whatever its response is; for example :func:`accepts_events`.
+        stream: A function that takes the ASGI scope and tells whether an HTTP request is a stream from its
+            start, whatever its response is; for example :func:`accepts_events`.
         redirect: Whether a WebSocket or a stream is redirected with 307 where its owner has a server address
             of its own, as the ``url`` in its metadata. A browser's WebSocket is forwarded in any case.
         timeout: Seconds that a request may take, including the wait for a shard that is moving. A WebSocket
-            or a stream waits so long for its owner.
-        body_limit: The most bytes in the body of a request with a key (413 beyond it), and in a response
-            that is no stream.
-        application: The name of the application. Where members share a directory, one with another name is
-            refused at its start. By default one is refused that shares no route with a key, of the same
-            package, with those that run. So give a name when a deployment renames all of them.
+            or a stream waits this long for its owner.
+        body_limit: The maximum number of bytes in the body of a request with a key (413 beyond it), and in a
+            response that is not a stream.
+        application: The name of the application. If members share a directory, an application with another
+            name is refused at start-up. Without a name, an application is refused unless it has a keyed
+            route, from the same package, in common with the running ones. So give a name when a deployment
+            renames all keyed routes.
         legacy_keys: Whether a path gives the key that it gave in release 0.3.0, where ``/u/42.json`` and
             ``/u/42`` were two keys. It must be equal on all replicas.
         options: Further arguments of :func:`rapid.shards`, such as ``save``, ``restore`` and ``drain``.

@@ -43,8 +43,9 @@ class Lease:
     def expires_at(self) -> float:
         """When the lease ends, in seconds of ``CLOCK_BOOTTIME``, or ``CLOCK_MONOTONIC`` outside Linux.
 
-        All processes of a host share that clock, so another process can enforce the deadline. Once this
-        was read, the next owner waits for the deadline even if a directory proves that this process has died.
+        All processes of a host share that clock, so another process can enforce the deadline. Once you have
+        read this attribute, the next owner waits for the deadline even if a directory proves that this
+        process has died.
         """
         if self._client is not None:
             self._client.share_deadline()
