@@ -1,1 +1,1 @@
-"""Locks on names that are known only at run time. docs/locks.md has the rules and their proof."""
+"""Locks on names that are known only at run time. docs/lock-proof.md has the rules and their proof."""

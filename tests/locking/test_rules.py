@@ -1,4 +1,4 @@
-"""Each rule of docs/locks.md has a story, which passes, and fails with a bug planted in that rule."""
+"""Each rule of docs/lock-proof.md has a story, which passes, and fails with a bug planted in that rule."""
 
 from __future__ import annotations
 
