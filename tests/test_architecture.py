@@ -234,18 +234,12 @@ def upward_imports(sources: Sources) -> list[str]:
 def find_circle(sources: Sources, *, of_layers: bool = False) -> list[str]:
     """Return modules or layers that import each other, also in functions and by names of the root.
 
-    Imports that are only for types count between layers. Within one, its parts may name each other's types.
+    Imports that are only for types count too.
     """
     part_of = sources.layer if of_layers else str
     needs: dict[str, set[str]] = {}
-    for module, tree in sources.trees.items():
-        for_types = {
-            line
-            for node in ast.walk(tree)
-            if not of_layers and isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"
-            for line in range(node.lineno, node.body[-1].end_lineno + 1)
-        }
-        imported = {part_of(own) for own, line in sources.needs(module) if line not in for_types}
+    for module in sources.trees:
+        imported = {part_of(own) for own, _ in sources.needs(module)}
         needs.setdefault(part_of(module), set()).update(imported)
     try:
         TopologicalSorter({part: others - {part} for part, others in needs.items()}).prepare()
@@ -378,7 +372,7 @@ def test_the_check_finds_a_circle(tmp_path: Path) -> None:
     assert set(find_circle(sources, of_layers=True)) == {"work", "agent"}
     sources = planted(tmp_path, work__b="from rapid.work import a")
     assert set(find_circle(sources)) == {"rapid.work.a", "rapid.work.b", "rapid.agent.a"}
-    assert find_circle(planted(tmp_path, work__b="if TYPE_CHECKING:\n    from rapid.work import a")) == []
+    assert find_circle(planted(tmp_path, work__b="if TYPE_CHECKING:\n    from rapid.work import a")) != []
 
 
 @pytest.mark.parametrize(

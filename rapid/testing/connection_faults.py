@@ -10,7 +10,7 @@ from rapid.errors import SettingsError
 from rapid.testing.engine.connections import Connection
 from rapid.testing.engine.wires import Condition, VirtualHost
 from rapid.testing.faults import ActiveFault
-from rapid.testing.network import HasEndpoint, Located
+from rapid.testing.located import HasEndpoint, Located
 from rapid.testing.virtual_faults import VirtualFaults, list_names
 from rapid.testing.virtual_hosts import Hosts
 

@@ -12,7 +12,7 @@ from rapid.durations import require_seconds
 from rapid.errors import SettingsError
 
 if TYPE_CHECKING:
-    from rapid.testing.network import Located
+    from rapid.testing.located import Located
 
 
 @dataclass(frozen=True, repr=False)

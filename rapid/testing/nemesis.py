@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any
 from rapid.arguments import require_number
 from rapid.errors import SettingsError
 from rapid.testing.faults import ActiveFault, Fault
-from rapid.testing.network import Located, each_of
+from rapid.testing.located import Located
+from rapid.testing.network import each_of
 
 if TYPE_CHECKING:
     from rapid.testing.connection_faults import ConnectionFaults

@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Protocol, Self, TypeVar, runtime_checkable
+from typing import Any, Protocol, Self, TypeVar
 
 from rapid.arguments import require_callable, require_whole
 from rapid.cluster import Cluster
@@ -16,23 +16,13 @@ from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.settings import Settings
 from rapid.testing.faults import ActiveFault
 from rapid.testing.hosts import Switch
+from rapid.testing.located import HasEndpoint, Located
 from rapid.views.status import MemberState
 
 Result = TypeVar("Result")
 
 PORT = 7400
 POLL_INTERVAL = 0.01
-
-
-@runtime_checkable
-class HasEndpoint(Protocol):
-    """A :class:`rapid.Cluster`, a :class:`rapid.blocking.Cluster` or a :class:`rapid.Member`."""
-
-    @property
-    def endpoint(self) -> Endpoint: ...
-
-
-Located = HasEndpoint | Endpoint | str
 
 
 class Fabric(Protocol):

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from rapid.cluster import Cluster
 from rapid.errors import JoinError, StateError
 from rapid.overlay.member import Endpoint, as_endpoint
 
 if TYPE_CHECKING:
-    from rapid.testing.virtual_hosts import VirtualHosts
+    from rapid.testing.engine.wires import VirtualHost
 
 App = Callable[[Cluster], Awaitable[object]]
 
@@ -20,10 +20,25 @@ BACKOFF = 1.0
 """Seconds before a supervised program tries again to join."""
 
 
+class _Network(Protocol):
+    """The part of ``VirtualHosts`` that its programs use."""
+
+    _programs: dict[VirtualHost, Program]
+
+    async def until(self, condition: Callable[[], bool], seconds: None, /) -> bool: ...
+    def note(self, text: str, **fields: object) -> None: ...
+    def spawn(self, member: str | Program, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]: ...
+    async def _join(self, listen: str, options: dict[str, Any]) -> Cluster: ...
+    def _check_task(self, task: asyncio.Task[Any]) -> None: ...
+    def _is_running(self, host: VirtualHost) -> bool: ...
+    def _host(self, member: Program) -> VirtualHost: ...
+    def name(self, member: Program) -> str: ...
+
+
 class Program:
     """Your program on one host, as :meth:`VirtualNetwork.launch` returns it. It can be a fault's target."""
 
-    def __init__(self, network: VirtualHosts, address: str, main: Callable[[str], Awaitable[object]]) -> None:
+    def __init__(self, network: _Network, address: str, main: Callable[[str], Awaitable[object]]) -> None:
         self._network, self._address, self._main = network, address, main
         self._task: asyncio.Task[Any] | None = None
 
@@ -81,7 +96,7 @@ class MemberProgram(Program):
     """A member that the network itself creates, with its ``app``."""
 
     def __init__(
-        self, network: VirtualHosts, listen: str | Endpoint, app: App | None, options: dict[str, Any]
+        self, network: _Network, listen: str | Endpoint, app: App | None, options: dict[str, Any]
     ) -> None:
         super().__init__(network, str(listen), lambda _: self._restart())
         self.options = options

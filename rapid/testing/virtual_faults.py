@@ -17,7 +17,8 @@ from rapid.settings import Settings
 from rapid.testing.engine.process import Process
 from rapid.testing.engine.wires import Condition, VirtualHost
 from rapid.testing.faults import ActiveFault
-from rapid.testing.network import Located, each_of
+from rapid.testing.located import Located
+from rapid.testing.network import each_of
 from rapid.testing.programs import Program
 from rapid.testing.virtual_hosts import Hosts, Launched, VirtualHosts
 

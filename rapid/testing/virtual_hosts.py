@@ -21,11 +21,13 @@ from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
 from rapid.runtime.services.environment import current, environment
 from rapid.settings import Settings
+from rapid.testing.engine.connections import Connection
 from rapid.testing.engine.process import Machine, Process
 from rapid.testing.engine.scheduler import Scheduler
 from rapid.testing.engine.timeline import Entry, Timeline
 from rapid.testing.engine.wires import VirtualHost, Wires
-from rapid.testing.network import PORT, Located, Network, each_of
+from rapid.testing.located import Located
+from rapid.testing.network import PORT, Network, each_of
 from rapid.testing.programs import App, MemberProgram, Program
 from rapid.testing.remote import Remote
 from rapid.views.status import MemberStatus
@@ -45,7 +47,7 @@ class VirtualHosts(Network):
         self._scheduler, self._timeline = Scheduler(), Timeline()
         epoch_ns = (wall_clock - _EPOCH) // timedelta(microseconds=1) * 1000
         self._wires = self._switch = Wires(
-            self._scheduler, Random(f"network {seed}"), epoch_ns, self._timeline.trace
+            self._scheduler, Random(f"network {seed}"), epoch_ns, self._timeline.trace, Connection
         )
         self._test = self._wires.start_process(Machine(self._scheduler, "test", epoch_ns))
         self._programs: dict[VirtualHost, Program] = {}

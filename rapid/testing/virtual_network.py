@@ -20,8 +20,9 @@ from rapid.settings import Settings
 from rapid.testing.connection_faults import ConnectionFaults
 from rapid.testing.engine.runner import run_to_end
 from rapid.testing.faults import Fault
+from rapid.testing.located import Located
 from rapid.testing.nemesis import Kinds, Nemesis, read_kinds
-from rapid.testing.network import Located, Network, each_of
+from rapid.testing.network import Network, each_of
 from rapid.testing.recovery import await_health
 from rapid.testing.run_log import RunLog
 from rapid.testing.shrinking import Attempt, shrink_failure

@@ -8,15 +8,12 @@ import threading
 from collections.abc import Callable
 from contextvars import Context, copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 from rapid.runtime.services.environment import current
 from rapid.testing.engine.escapes import refuse
 from rapid.testing.engine.inline import call_inline
-from rapid.testing.engine.scheduler import Handle, Scheduler, is_unhandled
-
-if TYPE_CHECKING:
-    from rapid.testing.engine.process import Process
+from rapid.testing.engine.scheduler import Handle, ScheduledProcess, Scheduler, is_unhandled
 
 
 def _serial_hash(future: Any) -> int:
@@ -46,7 +43,7 @@ _DISCARDING = ("rapid.", "asyncio.", "anyio.")
 """Packages that cancel a finished task in order to discard its outcome."""
 
 
-def _forget(process: Process, task: asyncio.Task[Any]) -> None:
+def _forget(process: ScheduledProcess, task: asyncio.Task[Any]) -> None:
     del process.tasks[task]
     process.scheduler.watch(task)
 
@@ -65,7 +62,7 @@ class Loop(_AbstractLoop):  # type: ignore[misc]  # the methods that refuse are 
     a callback belongs to the process that its context names, and :meth:`time` is that process's clock.
     """
 
-    def __init__(self, scheduler: Scheduler, process: Process | None = None) -> None:
+    def __init__(self, scheduler: Scheduler, process: ScheduledProcess | None = None) -> None:
         self.scheduler = scheduler
         self._process = process
         self._thread = threading.get_ident()
@@ -188,7 +185,7 @@ class Loop(_AbstractLoop):  # type: ignore[misc]  # the methods that refuse are 
         context, process = self._assign(context)
         return Handle(callback, args, context, self, process)
 
-    def _assign(self, context: Context | None) -> tuple[Context, Process]:
+    def _assign(self, context: Context | None) -> tuple[Context, ScheduledProcess]:
         """Return the process that a context belongs to, and the context or a copy that names the process."""
         if context is None:
             context = copy_context()

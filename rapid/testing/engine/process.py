@@ -10,9 +10,8 @@ from random import Random
 from typing import Any
 
 from rapid.runtime import process_exit
-from rapid.runtime.services.environment import Environment
 from rapid.testing.engine.loop import Loop
-from rapid.testing.engine.scheduler import Handle, Scheduler
+from rapid.testing.engine.scheduler import Handle, ScheduledProcess, Scheduler
 from rapid.views.status import MemberStatus
 
 UPTIME = 1000.0
@@ -55,7 +54,7 @@ class Machine:
         self._scheduler.retime()
 
 
-class Process(Environment):
+class Process(ScheduledProcess):
     """A virtual process: its tasks on the application's loop, and the library's loop with its members."""
 
     is_virtual = True
@@ -63,7 +62,7 @@ class Process(Environment):
     def __init__(
         self, scheduler: Scheduler, machine: Machine, random: Random, locate: Callable[[str], Process]
     ) -> None:
-        self.machine = machine
+        self.machine: Machine = machine
         self.clock = machine.clock
         self.random = random
         self.tasks: dict[asyncio.Task[Any], Context] = {}

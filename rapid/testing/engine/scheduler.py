@@ -10,11 +10,9 @@ from collections import deque
 from collections.abc import Callable
 from contextvars import Context
 from heapq import heapify, heappop, heappush
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-if TYPE_CHECKING:
-    from rapid.testing.engine.loop import Loop
-    from rapid.testing.engine.process import Process
+from rapid.runtime.services.environment import Environment
 
 LATENESS = 1e-6
 """Seconds that a timer fires after its time, so that rounding never shows a clock before the deadline."""
@@ -35,6 +33,27 @@ def is_unhandled(task: Any) -> bool:
     return bool(task._log_traceback)
 
 
+class Clocks(Protocol):
+    """Converts between the true time and the time of one host's event loops."""
+
+    def loop_time(self) -> float: ...
+    def true_time(self, loop_time: float) -> float: ...
+
+
+class ScheduledProcess(Environment):
+    """The part of a virtual process that the scheduler and the event loops use."""
+
+    scheduler: Scheduler
+    machine: Clocks
+    tasks: dict[asyncio.Task[Any], Context]
+    is_dead: bool
+    is_hindered: bool
+
+    def defers(self, handle: Handle) -> bool:
+        """Keep a callback for later if a fault prevents it from running, and return whether it was kept."""
+        raise NotImplementedError
+
+
 class Handle:
     """A callback of a process, in place of ``asyncio.Handle`` and ``asyncio.TimerHandle``."""
 
@@ -45,8 +64,8 @@ class Handle:
         callback: Callable[..., object],
         args: tuple[Any, ...],
         context: Context,
-        loop: Loop,
-        process: Process,
+        loop: asyncio.AbstractEventLoop,
+        process: ScheduledProcess,
     ) -> None:
         self.callback: Callable[..., object] | None = callback
         self.args = args
@@ -72,7 +91,7 @@ class Scheduler:
     def __init__(self) -> None:
         self.now = 0.0
         self.ready: deque[Handle] = deque()
-        self.running: Process
+        self.running: ScheduledProcess
         """The process whose callback runs."""
         self.serials = itertools.count()
         self.has_ended = False

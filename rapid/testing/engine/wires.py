@@ -12,7 +12,6 @@ from typing import Any, Protocol
 
 from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint
-from rapid.testing.engine.connections import Connection
 from rapid.testing.engine.process import Machine, Process
 from rapid.testing.engine.scheduler import Scheduler
 from rapid.testing.streams import Server
@@ -67,12 +66,18 @@ class Wires:
     """All hosts of a virtual network and their connections."""
 
     def __init__(
-        self, scheduler: Scheduler, random: Random, epoch_ns: int, trace: Callable[[str], object]
+        self,
+        scheduler: Scheduler,
+        random: Random,
+        epoch_ns: int,
+        trace: Callable[[str], object],
+        connect: Callable[[VirtualHost, VirtualHost | None, int, Options], Circuit],
     ) -> None:
         self.scheduler = scheduler
         self.random = random
         self.epoch_ns = epoch_ns
         self.trace = trace
+        self.connect = connect
         self.hosts: dict[str, VirtualHost] = {}
         self.processes: list[Process] = []
         """All that ever ran."""
@@ -185,8 +190,8 @@ class VirtualHost:
         server = Server(self.servers, self.address, port, service, options)
         return server, server.port
 
-    def dial(self, endpoint: Endpoint, options: Options) -> Connection:
+    def dial(self, endpoint: Endpoint, options: Options) -> Circuit:
         peer = self.wires.hosts.get(endpoint.host)
         if peer is not None and (choose := self.wires.link(self, peer).choose_backend):
             peer = choose()
-        return Connection(self, peer, endpoint.port, options)
+        return self.wires.connect(self, peer, endpoint.port, options)
