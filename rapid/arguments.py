@@ -7,7 +7,7 @@ from rapid.errors import SettingsError
 
 
 def require_whole(field: str, value: object, least: int, most: int | None = None) -> None:
-    """Refuse what is not a whole number within these bounds."""
+    """Raise :class:`SettingsError` unless the value is an integer within these bounds."""
     if isinstance(value, int) and least <= value and (most is None or value <= most):
         return
     bounds = f"of at least {least}" if most is None else f"from {least} to {most}"
@@ -15,7 +15,7 @@ def require_whole(field: str, value: object, least: int, most: int | None = None
 
 
 def require_number(field: str, value: object, *, whole: bool = False) -> None:
-    """Refuse what is not a number, and NaN; with ``whole`` also what is not a whole number."""
+    """Raise :class:`SettingsError` unless the value is a number other than NaN (with ``whole``, an int)."""
     if whole and not isinstance(value, int):
         raise SettingsError(field, f"expected an integer, got {value!r}")
     if not isinstance(value, int | float) or value != value:
@@ -23,7 +23,7 @@ def require_number(field: str, value: object, *, whole: bool = False) -> None:
 
 
 def require_bool(field: str, value: object) -> None:
-    """Refuse what is neither True nor False: most texts, such as "no", would count as True."""
+    """Raise :class:`SettingsError` unless the value is a bool. A string such as "no" would count as True."""
     if not isinstance(value, bool):
         raise SettingsError(field, f"expected True or False, got {value!r}")
 
@@ -48,6 +48,6 @@ def require_timeout(value: object) -> None:
 
 
 def require_callable(field: str, value: object, instead: str) -> None:
-    """Refuse what cannot be called; ``instead`` says what to give."""
+    """Raise :class:`SettingsError` unless the value is callable. ``instead`` describes a valid value."""
     if not callable(value):
         raise SettingsError(field, f"{value!r} is not callable; expected {instead}")

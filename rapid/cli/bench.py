@@ -74,7 +74,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         " last two commits in one file.",
     )
     compare.add_argument("before", type=Path, metavar="DB", help=results)
-    compare.add_argument("after", type=Path, nargs="?", metavar="DB", help="those of the later commit")
+    compare.add_argument("after", type=Path, nargs="?", metavar="DB", help="results of the later commit")
     compare.set_defaults(action=_compare)
     calibrate = commands.add_parser(
         "calibrate",
@@ -196,7 +196,7 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
         metavar="F",
         help="fraction of the members that crash kills and freeze stops (default: %(default)g)",
     )
-    victims.add_argument("--kill", type=_positive, metavar="N", help="their number, instead of a fraction")
+    victims.add_argument("--kill", type=_positive, metavar="N", help="number of members to kill or freeze")
     add(
         "--fault",
         type=duration,
@@ -209,14 +209,14 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
         type=duration,
         default=20.0,
         metavar="SECONDS",
-        help="how long flipflop drops packets, and then none (default: %(default)g)",
+        help="length of each on and off phase of flipflop (default: %(default)g)",
     )
     add(
         "--restarts",
         type=_positive,
         default=10,
         metavar="N",
-        help="the most members that churn restarts (default: %(default)s)",
+        help="maximum number of members that churn restarts (default: %(default)s)",
     )
     add(
         "--cold",

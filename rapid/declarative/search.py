@@ -251,7 +251,11 @@ class Search:
         self._bounds = [*bounds, *self._bounds[len(bounds) :]]
 
     def _solve_some(self, cells: Collection[Cell], sample: Sample | None = None) -> bool:
-        """Solve one scope. Return whether no other scope can give a better plan."""
+        """Solve for these decisions while all others stay fixed. Return whether the search can stop.
+
+        It can stop once no other choice of decisions can give a better plan. With a ``sample``, only some
+        values are tried, for half of the remaining time, so the solver's bounds prove nothing.
+        """
         self._judge.place({} if self._best is None else self._best.values)
         scope = self._scope(cells, sample)
         if sample is not None:

@@ -1,4 +1,4 @@
-"""The state of a member: its epoch, and what else it may be doing."""
+"""The state of a member: its epoch, and the procedures that run beside it."""
 
 from __future__ import annotations
 
@@ -165,7 +165,7 @@ class Membership:
     # -- the epoch
 
     def settle(self, now: float) -> Cut | None:
-        """Let the epoch do what is due; return the cut that it has decided, if any."""
+        """Run the epoch's pending actions, and return the cut that it has decided, if any."""
         epoch = self.epoch
         wakes = epoch.due <= now and epoch.decided is None
         for joiner in epoch.wake(now) if wakes else ():

@@ -181,7 +181,7 @@ def enter(
 
 
 def settle(parts: Parts, now: float) -> None:
-    """Let the epoch do what is due, and install each cut that it has decided."""
+    """Run the epoch's pending actions, and install each cut that it has decided."""
     state, context = parts.state, parts.context
     if not isinstance(state, Membership):
         parts.applier.cancel()

@@ -1,4 +1,4 @@
-"""Puts what a member knows about a problem into words, for its log, its status and its errors."""
+"""Describes the cause of a member's problem, for its log, its status and its errors."""
 
 from __future__ import annotations
 

@@ -356,7 +356,7 @@ class Registration(_Files):
 
 
 class Claim(_Files):
-    """What a process states for as long as it runs, beside the files of the members."""
+    """A record that a process publishes in the directory for as long as it runs."""
 
     def __init__(self, path: Path, cluster_name: str) -> None:
         super().__init__(path, cluster_name, ".claim")

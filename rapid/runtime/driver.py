@@ -115,7 +115,7 @@ class Driver:
             )
         self._state_file: StateFile | None = None
         self.restored: DurableState | None = None
-        """The state of the member that this process goes on as, until :meth:`join` passes it to the node."""
+        """The stored state from which this process resumes, until :meth:`join` passes it to the node."""
         self._transport: Transport | None = None
         self._inbox = Inbox(self._receive, self.call)
         self._timer: asyncio.TimerHandle | None = None

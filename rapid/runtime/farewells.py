@@ -1,4 +1,4 @@
-"""Lets features send what must reach the other members before their own leaves."""
+"""Lets features send their last messages before this member leaves."""
 
 from __future__ import annotations
 

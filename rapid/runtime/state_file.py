@@ -1,4 +1,4 @@
-"""The file in which a member keeps its state, so that it can go on as the same member after a restart."""
+"""The file in which a member keeps its state, so that it can resume as the same member after a restart."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class StateFile:
         self.path = Path(path).absolute()
         self._cluster_name = cluster_name
         self._saved: tuple[Configuration | None, tuple[ClusterId, ...]] | None = None
-        """What the file has as the configuration, with its predecessors."""
+        """The configuration that is stored in the file, with its predecessors."""
         try:
             self._lock = lock_file(self.path)
         except BlockingIOError as error:

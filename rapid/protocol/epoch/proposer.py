@@ -21,7 +21,8 @@ from rapid.protocol.epoch.timer import Timed, Timer
 CROWDED_AFTER = 3600.0
 """Seconds after which an epoch is reset if joiners that were never admitted fill its memory budget."""
 VOTER_WAIT = 2
-"""How many gossip intervals a voter waits for what members ask the other voters, before it proposes a cut."""
+"""How many gossip intervals a voter waits before it proposes a cut, so that requests sent to other voters can
+reach it."""
 ROUTINE_WAIT = 2
 """How many ``batch_idle_window`` without a new alert an update or a write waits for unstable subjects."""
 

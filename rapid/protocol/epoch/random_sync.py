@@ -19,7 +19,7 @@ SAMPLE = 16
 """The number of voters in one sample. 13 answers of 16 indicate a majority; fewer voters are counted
 exactly."""
 ASKERS = 10
-"""The members per voter beyond which those without a vote ask less often from the start."""
+"""The members per voter beyond which non-voters ask less often from the start."""
 
 
 class RandomSync:

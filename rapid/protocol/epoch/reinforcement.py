@@ -97,7 +97,12 @@ class Reinforcement:
             self._reschedule()
 
     def wake(self, now: float) -> list[SubjectReports]:
-        """Review the subjects that are due, and return those that every observer has to answer now."""
+        """Review the subjects that are due, and return those that every observer has to answer now.
+
+        A subject that is no longer undecided is dropped, together with any earlier verdict on it. If its
+        reports are not credible, they are also ignored until more observers confirm them, so that they
+        cannot delay a cut. Every other subject is reviewed now, and again after the next timeout.
+        """
         watches, detector = self._watches, self._detector
         asked = []
         if now >= self._refusals_at:

@@ -1,4 +1,4 @@
-"""What a witness has said: the addresses at which the platform lets replicas run."""
+"""The witness's answers: the addresses at which the platform lets replicas run."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ class Move:
         return self.attempt.due if self._leave is None else min(self._repeat_at, self._leave.due)
 
     def wake(self, mine: Configuration, now: float) -> bool:
-        """Do what is due; return whether to move now, without the agreement of the old cluster."""
+        """Handle expired timers; return whether to move now, without the agreement of the old cluster."""
         if self._leave is None:
             self.follow(self.attempt.wake(now))
             return False

@@ -46,6 +46,7 @@ class Witness:
         self._context = context
         self._listing = Listing(context.me, wait)
         self._is_cleared = False
+        """Whether this member has accounted for every process that may hold a lease in another cluster."""
         self._vouched: dict[ClusterId, float] = {}
         """The clusters in which a cleared member has answered, with the time of the question."""
         self._asked_at = -inf
@@ -53,6 +54,7 @@ class Witness:
         """The open probes of this round. Their random numbers keep old answers out."""
         self._answers: dict[Endpoint, ProbeAck] = {}
         self._silent_since: dict[Endpoint, float] = {}
+        """When each address was first probed without answering under this cluster name."""
         self._refused_at: dict[Endpoint, float] = {}
         self._closed_since: dict[Endpoint, float] = {}
         """When each address began to refuse connections."""
@@ -63,6 +65,7 @@ class Witness:
         """The longest lag that was too long for the wait, in seconds."""
         self._quorum_seen_at = -inf
         self._ended: Configuration | None = None
+        """The configuration that, according to the last round, can never have a quorum again."""
 
     def is_listed(self, now: float) -> bool:
         """Return whether this member may hold a lease."""

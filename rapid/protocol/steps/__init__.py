@@ -13,7 +13,7 @@ from rapid.protocol.steps.common import Handler
 
 
 class Steps(NamedTuple):
-    """The handlers of one state by kind of message, and the function that does what is due in it."""
+    """The handlers of one state by kind of message, and the function that handles its timers."""
 
     handlers: Mapping[type[Any], Handler]
     wake: Callable[[Parts, Any, float], None] | None = None

@@ -8,7 +8,7 @@ __all__ = ["clock", "wall_clock_ns"]
 
 
 def clock() -> float:
-    """Return the protocol's time in seconds. It never goes backwards, and goes on during a suspension."""
+    """Return the protocol's time in seconds. It never goes backwards, and advances during a suspension."""
     return environment().clock()
 
 

@@ -45,7 +45,7 @@ class Environment:
 
     def __init__(self) -> None:
         self.clock: Callable[[], float] = _of_this_system()
-        """Return the time in seconds. It never goes backwards, and goes on during a suspension."""
+        """Return the time in seconds. It never goes backwards, and advances during a suspension."""
         self.random: Random = SystemRandom()
         """Unpredictable in production, and different in each forked child."""
 

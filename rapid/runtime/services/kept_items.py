@@ -42,7 +42,7 @@ def serve_kept_items(
 
 
 async def ask_kept_items(calls: Calls, member: Member, kind: str, name: str, seconds: float) -> Kept | None:
-    """Return what a member keeps of a block; None when that very process gives no valid answer in time."""
+    """Return the items that a member still holds; None if that process gives no valid answer in time."""
     import json
 
     try:

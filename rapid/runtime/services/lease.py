@@ -1,4 +1,4 @@
-"""The lease of a member, by which its exclusive work knows that it may go on."""
+"""A member's lease, which tells its exclusive work whether it may continue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the members of a process have done to it, for adapters that share it with a server."""
+"""The process-wide effects of members, for adapters that share their process with a server."""
 
 from rapid.runtime.loop_thread import is_forked
 

@@ -24,7 +24,7 @@ class DirectoryReader(Protocol):
     """Sees the members that have registered in a directory, and registers nothing."""
 
     async def __call__(self) -> Iterable[str | Endpoint]:
-        """Return those that run. Raises OSError."""
+        """Return the members that are running. Raises OSError."""
 
     def has_voter_of(self, view: View) -> bool:
         """Return whether a voter of this view runs."""
