@@ -36,7 +36,7 @@ class Footprint:
 
 _RAPID = Footprint(24e6, 1.2e6, 800, 24)
 _MEMBERLIST = Footprint(3e6, 0.5e6, 1500, 4)
-_KINSHIP = Footprint(12e6, 0.5e6, 1000, 4)
+_PYTHON = Footprint(12e6, 0.5e6, 1000, 4)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class Peer:
         gives_up: Whether a join times out, so that the agent needs ``--join-timeout``.
         lists_members: Whether the agent prints member lists, and accepts ``--no-members``.
         voters: The number of members that vote, which are the first to start. 0 means all.
-        footprint: What it needs of a machine. Rapid's stands in where none was measured.
+        footprint: What it needs of a machine. Where that was not measured, a smaller peer's stands in.
     """
 
     name: str
@@ -110,11 +110,11 @@ PEERS = (
     Peer("rapid", __version__, module=("rapid", "agent", "--json"), gives_up=True, lists_members=False),
     Peer("rapid-embedded", __version__, module=("rapid.bench.embedded.agent",), gives_up=True),
     Peer("memberlist", "0.7.0", "memberlist", footprint=_MEMBERLIST),
-    Peer("kinship", "0.4.0", "kinship", footprint=_KINSHIP),
-    Peer("kinship-raised", "0.4.0", "kinship", footprint=_KINSHIP, options=("--raise-stream-limit",)),
-    Peer("zookeeper", "3.8.0", "zookeeper", needs_server=True),
+    Peer("kinship", "0.4.0", "kinship", footprint=_PYTHON),
+    Peer("kinship-raised", "0.4.0", "kinship", footprint=_PYTHON, options=("--raise-stream-limit",)),
+    Peer("zookeeper", "3.8.0", "zookeeper", needs_server=True, footprint=_PYTHON),
     Peer("pekko", "1.7.0", "pekko"),
-    Peer("casty", "0.30.2", "casty"),
+    Peer("casty", "0.30.2", "casty", footprint=_PYTHON),
     Peer("rapid-voters", __version__, module=("rapid.bench.embedded.agent",), gives_up=True, voters=5),
     Peer("rapid-release", "0.1.0", "release", gives_up=True),
     Peer("rapid-release-voters", "0.1.0", "release", gives_up=True, voters=5),

@@ -17,6 +17,7 @@ from rapid.bench.beside_paper import list_exhibits
 from rapid.bench.capacity import CROWDED, CapacityError, Machine
 from rapid.bench.comparison import comparison
 from rapid.bench.embedded.group import slow_settings
+from rapid.bench.experiments import EXPERIMENTS, Experiment
 from rapid.bench.layout import Layout
 from rapid.bench.peers import named
 from rapid.bench.phases import split_sequences
@@ -136,6 +137,21 @@ def test_one_real_cluster_gives_a_bootstrap_and_a_crash_beside_the_model(tmp_pat
         assert compute_values(run)[f"{run.experiment}_seconds"] > 0
     for crash in runs[1::2]:
         assert [member.views[-1][1] for member in crash.members()] == 7 * [7] + 2 * [9]
+
+
+@pytest.mark.timeout(300)
+def test_a_run_that_times_out_is_stored_with_its_views(store, monkeypatch):
+    async def wait_for_too_many(trial, options):
+        await trial.form()
+        trial.limit = 0
+        await trial.agree(4)
+
+    monkeypatch.setitem(EXPERIMENTS, "bootstrap", Experiment("", wait_for_too_many, ()))
+    run_plans([plan(3, Layout(2))], None, LocalTestbed(ORIGIN, {}), store, store.session(ORIGIN))
+    (run,) = load(store)
+    assert (run.outcome, run.moments[-1].name) == (FAILED, "failed")
+    assert [member.views[-1][1] for member in run.members()] == [3, 3, 3]
+    assert "0 of 3" in run.problem
 
 
 _COUNT_HITS = """
