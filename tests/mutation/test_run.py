@@ -77,8 +77,9 @@ def test_every_module_with_a_score_and_a_function_is_mutated() -> None:
     table = tomllib.loads((HERE / "scopes.toml").read_text())
     for path in (path for folder in table["scores"] for path in (ROOT / folder).rglob("*.py")):
         nodes = ast.walk(ast.parse(path.read_text()))
-        # mutmut skips properties
-        if any(isinstance(node, ast.FunctionDef) and not node.decorator_list for node in nodes):
+        # mutmut skips properties, and the methods of a Protocol have no code
+        functions = (node for node in nodes if isinstance(node, ast.FunctionDef) and not node.decorator_list)
+        if any(ast.unparse(function.body) != "..." for function in functions):
             assert path.relative_to(ROOT).as_posix() in table["modules"]
 
 
