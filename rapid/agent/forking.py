@@ -90,7 +90,7 @@ def fork_server() -> Iterator[ForkServer | None]:
     with near, far:
         command = (sys.executable, "-m", "rapid.cli.fork_server")
         # The server prints nothing, but its children inherit sys.stdout, which must not count as seekable.
-        with subprocess.Popen(command, stdin=far, stdout=subprocess.PIPE, start_new_session=True):
+        with subprocess.Popen(command, stdin=far.fileno(), stdout=subprocess.PIPE, start_new_session=True):
             far.close()
             try:
                 yield ForkServer(near)

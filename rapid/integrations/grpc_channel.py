@@ -92,7 +92,7 @@ class _ChannelMethods(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  #
 
     async def channel_ready(self) -> None:
         """Wait until a member that a call could go to is connected. Raises StateError outside the context."""
-        while _State.READY not in [one.get_state(True) for one in self._find_candidates()]:  # noqa: ASYNC110
+        while _State.READY not in [one.get_state(True) for one in self._find_candidates()]:  # noqa: ASYNC110 - the candidates change
             await asyncio.sleep(_STATE_INTERVAL)
 
     def unary_unary(self, *args: Any, **kwargs: Any) -> Call:
