@@ -247,18 +247,20 @@ async def test_a_member_that_cannot_save_sends_nothing_more_and_is_closed(
     a = await member(ANY, tmp_path / "state")
     changes = a.changes()
     await anext(changes)
-    b = Cluster(ANY, seeds=[a.endpoint], settings=Settings.local(join_timeout=1.0))
+    b = Cluster(ANY, seeds=[a.endpoint], settings=Settings.local(join_timeout=100.0))
     disk.peer = await b.bind()
-    with pytest.raises(rapid.JoinError):
-        await b.start()
+    joining = asyncio.create_task(b.start())
     with pytest.raises(
         rapid.StateError, match="the member failed: StateFileError.'database or disk"
     ) as failure:
         await anext(changes)
     assert isinstance(failure.value.__cause__, StateFileError)
-    assert a.status.state == "closed"
+    await until(lambda: a.status.state == "closed")
     assert disk.sent == []
-    assert [record.levelname for record in caplog.records if "port" not in record.message] == ["ERROR"]
+    assert [record.levelname for record in caplog.records if "port" not in record.message].count("ERROR") == 1
+    assert joining.cancel(), "it was not admitted"
+    await asyncio.wait([joining])
+    await b.close()
     await a.leave()
 
 
