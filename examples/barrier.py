@@ -45,7 +45,7 @@ class Barrier:
 
     def __init__(self, cluster: rapid.Cluster, name: str, parties: int) -> None:
         if parties < 1:
-            raise rapid.SettingsError("parties", f"{parties}; take at least 1")
+            raise rapid.SettingsError("parties", f"must be at least 1, got {parties}")
         self._services = services_of(cluster)
         self._name = f"barrier/{name}"
         self._parties = parties
