@@ -28,8 +28,7 @@ def disagreements(sequences: Mapping[str, Sequence[View]]) -> list[str]:
         for view in views:
             other, known = first.setdefault(view["version"], (process, view))
             found += [
-                f"version {view['version']}: the {name} is {view[name]} on {process}, but {known[name]} on"
-                f" {other}"
+                f"version {view['version']}: {process} has the {name} {view[name]}, {other} has {known[name]}"
                 for name in ("cluster_id", "digest", "size")
                 if view[name] != known[name]
             ]
