@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Sequence
 from dataclasses import MISSING, FrozenInstanceError, fields
+from itertools import repeat
 from typing import Any, TypeVar
 
 _Class = TypeVar("_Class", bound=type)
+_Value = TypeVar("_Value")
 
 
 def public_value(cls: _Class) -> _Class:
@@ -30,6 +34,17 @@ def public_value(cls: _Class) -> _Class:
     for name, method in methods.items():
         setattr(cls, name, method)
     return cls
+
+
+def make_many(cls: type[_Value], *columns: Sequence[object]) -> list[_Value]:
+    """Build frozen dataclasses with slots from a column for each field, without validating the values.
+
+    This takes a fifth of the constructor's time, which counts for the members of a large view.
+    """
+    made = list(map(object.__new__, repeat(cls, len(columns[0]))))
+    for name, column in zip(vars(cls)["__slots__"], columns, strict=True):
+        deque(map(vars(cls)[name].__set__, made, column), maxlen=0)
+    return made
 
 
 def _set_state(self: Any, state: list[object] | dict[str, object]) -> None:

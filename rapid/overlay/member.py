@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv6Address
+from itertools import filterfalse, repeat
 from random import Random
 from typing import NamedTuple, NoReturn, Self
 
@@ -22,6 +23,7 @@ HOST_LIMIT = 255
 CLUSTER_NAME_LIMIT = 255
 """The maximum length of a cluster name, in bytes of UTF-8."""
 _HOST = re.compile(rf"[^\s\[\]/#@]{{1,{HOST_LIMIT}}}")
+_PLAIN_HOST = re.compile(rf"[0-9a-z.-]{{1,{HOST_LIMIT}}}")
 
 
 class Endpoint(NamedTuple):
@@ -79,6 +81,17 @@ class Endpoint(NamedTuple):
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def checked_endpoints(hosts: list[str], ports: list[int]) -> list[Endpoint]:
+    """Do the same as :meth:`Endpoint.checked` for many endpoints, several times faster."""
+    distinct = dict(zip(hosts, hosts, strict=True))
+    for host in filterfalse(_PLAIN_HOST.fullmatch, distinct):
+        Endpoint.checked(host, 0)
+    for port in (min(ports), max(ports)) if ports else ():
+        Endpoint.checked(hosts[ports.index(port)], port)
+    pairs = zip(map(distinct.__getitem__, hosts), ports, strict=True)
+    return list(map(tuple.__new__, repeat(Endpoint), pairs))
 
 
 def as_endpoint(value: object) -> Endpoint:
@@ -243,6 +256,11 @@ class Member:
     def sick(self) -> str | None:
         """Why the member fails its ``self_check``; None if it passes, or has none. Never empty."""
         return (self.metadata.get(SICK_KEY) or SICK) if self.metadata.get(SENDER_KEY) == SICK else None
+
+
+def have_own_level(node_ids: Iterable[NodeId]) -> bool:
+    """Return whether all these processes speak exactly this version's level."""
+    return all(map(bytes.endswith, node_ids, repeat(_LEVEL_MARK + bytes([PROTOCOL_LEVEL]))))
 
 
 def level_of(member: Member) -> int:

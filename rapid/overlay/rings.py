@@ -7,9 +7,10 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import chain, repeat
-from struct import pack
+from operator import itemgetter
+from struct import Struct, pack, unpack
 
-from xxhash import xxh64_intdigest
+from xxhash import xxh64_digest, xxh64_intdigest
 
 from rapid.overlay.member import Endpoint
 from rapid.overlay.steps import AT_ONCE, Work, complete
@@ -21,6 +22,7 @@ BLOCK = 32
 """The number of endpoints in a new block. A block is split when it has twice as many."""
 SPARSE = 8
 """A ring is divided anew when its blocks average less than one in this many of :data:`BLOCK` endpoints."""
+_PORT = Struct("<i")
 _HALF = 1 << 63
 _MASK = (1 << 64) - 1
 
@@ -45,7 +47,7 @@ def _host_parts(host: str, k: int) -> tuple[int, ...]:
 
 @lru_cache(maxsize=1 << 10)
 def _port_parts(port: int, k: int) -> tuple[int, ...]:
-    number = pack("<i", port)
+    number = _PORT.pack(port)
     return tuple([xxh64_intdigest(number, ring) for ring in range(k)])
 
 
@@ -58,16 +60,25 @@ def key_columns(endpoints: Sequence[Endpoint], k: int) -> Iterator[Sequence[int]
         rows = [ring_keys(endpoint, k) for endpoint in endpoints]
         yield from zip(*rows, strict=True) if rows else repeat((), k)
         return
-    hosts = [endpoint.host.encode() for endpoint in endpoints]
-    ports = [endpoint.port for endpoint in endpoints]
-    packed = {port: pack("<i", port) for port in dict.fromkeys(ports)}
+    names, numbers = zip(*endpoints, strict=True)
+    hosts = _hash_column(list(map(str.encode, names)), k)
+    ports = _hash_column(list(map(_PORT.pack, numbers)), k)
+    for host_parts, port_parts in zip(hosts, ports, strict=True):
+        lanes = (31 * host_parts + port_parts).to_bytes(16 * len(endpoints))
+        low_halves = array("q", lanes)[1::2]  # dropping the high halves wraps the keys
+        yield unpack(f">{len(endpoints)}q", low_halves)
+
+
+def _hash_column(parts: list[bytes], k: int) -> Iterator[int]:
+    """Yield the hashes of these parts for each ring, side by side in one integer with 128 bits for each.
+
+    One multiplication or addition then serves all endpoints, and no carry reaches a neighbour.
+    """
+    # most clusters have one port, or one host
+    copies = len(parts) if len(set(parts)) == 1 else 1
+    hashed = parts[::copies]
     for ring in range(k):
-        port_parts = {port: xxh64_intdigest(number, ring) for port, number in packed.items()}
-        parts = zip(
-            map(xxh64_intdigest, hosts, repeat(ring)), map(port_parts.__getitem__, ports), strict=True
-        )
-        # reading the same bytes as signed numbers wraps them
-        yield array("q", array("Q", [31 * host + port & _MASK for host, port in parts]).tobytes())
+        yield int.from_bytes(bytes(8).join(list(map(xxh64_digest, hashed, repeat(ring))) * copies))
 
 
 class Block:
@@ -208,14 +219,21 @@ def make_rings(endpoints: Sequence[Endpoint], k: int) -> Work[tuple[Ring, ...]]:
     rings = []
     for column in key_columns(endpoints, k):
         yield len(endpoints) // 2
-        keys = list(column)
-        places = sorted(range(len(keys)), key=keys.__getitem__)
-        ordered, keys = [endpoints[at] for at in places], [keys[at] for at in places]
-        if len(set(keys)) < len(keys):  # collisions are very rare unless they are crafted
-            ordered = [endpoint for _, endpoint in sorted(zip(keys, ordered, strict=True))]
-        rings.append(Ring.of(array("q", keys), ordered))
+        keys, ordered = _sort_by_keys(list(column), endpoints)
+        rings.append(Ring.of(array("q", pack(f"{len(keys)}q", *keys)), list(ordered)))
         yield len(endpoints)
     return tuple(rings)
+
+
+def _sort_by_keys(keys: list[int], endpoints: Sequence[Endpoint]) -> tuple[Sequence[int], Sequence[Endpoint]]:
+    """Return the keys in ascending order and the endpoint at each; ties by endpoint."""
+    if len(keys) < 2:
+        return keys, endpoints
+    places = sorted(range(len(keys)), key=keys.__getitem__)
+    if len(set(keys)) < len(keys):  # collisions are very rare unless they are crafted
+        places.sort(key=lambda at: (keys[at], endpoints[at]))
+    pick = itemgetter(*places)
+    return pick(keys), pick(endpoints)
 
 
 def change_rings(

@@ -6,7 +6,15 @@ from collections.abc import Iterable
 from operator import attrgetter
 
 from rapid.overlay.cut import described
-from rapid.overlay.member import PACKED_OFFERS, PROTOCOL_LEVEL, Endpoint, Member, level_of, may_resume
+from rapid.overlay.member import (
+    PACKED_OFFERS,
+    PROTOCOL_LEVEL,
+    Endpoint,
+    Member,
+    have_own_level,
+    level_of,
+    may_resume,
+)
 
 
 def describe(members: tuple[Member, ...]) -> bytes:
@@ -14,7 +22,9 @@ def describe(members: tuple[Member, ...]) -> bytes:
 
 
 def find_level(members: tuple[Member, ...]) -> int:
-    return min(map(level_of, members), default=PROTOCOL_LEVEL)
+    if have_own_level([member.node_id for member in members]):
+        return PROTOCOL_LEVEL
+    return min(map(level_of, members))
 
 
 def have_packed_offers(members: Iterable[Member]) -> bool:

@@ -138,7 +138,7 @@ class _WithMembers(Assembly):
 
     def _add(self, raw: Any) -> Steps:
         k = self.header.k or 0
-        members = list(map(values.read_member, self._part(raw).members))
+        members = values.read_members(self._part(raw).members)
         expected = len(self._members) + len(members)
         self._members.update({member.endpoint: member for member in members})
         if len(self._members) < expected:
@@ -213,7 +213,7 @@ class _WithCuts(Assembly):
             if item.more and number != last:
                 raise WireError(CHUNK)
             removed = list(map(values.read_removal, item.removed))
-            joined = list(map(values.read_member, item.joined))
+            joined = values.read_members(item.joined)
             updated = list(map(values.read_member, item.updated))
             self._removed += removed
             self._joined += joined

@@ -577,7 +577,7 @@ def _unpack_configuration(raw: pb.Snapshot) -> Configuration:
         raise WireError(NUMBER)
     digest = read_identifier(ConfigurationDigest, raw.digest)
     cluster_id, version = read_identifier(ClusterId, raw.cluster_id), read_version(raw.version)
-    members = [values.read_member(member) for member in raw.members]
+    members = values.read_members(raw.members)
     agreed = values.checked_values(values.read_values(raw.values))
     try:
         configuration = Configuration.of(cluster_id, version, members, raw.k, agreed, values.read_seats(raw))

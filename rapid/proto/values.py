@@ -6,7 +6,7 @@ so that errors can be counted by reason.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sized
+from collections.abc import Iterable, Mapping, Sequence, Sized
 from functools import lru_cache
 from math import inf
 from typing import Final, TypeVar
@@ -25,12 +25,14 @@ from rapid.overlay.member import (
     Identifier,
     Member,
     NodeId,
+    checked_endpoints,
     checked_metadata,
 )
 from rapid.proto import rapid_pb2 as pb
 from rapid.proto import value_parts
 from rapid.proto.members import JOINED, UPDATED, encode_members
 from rapid.protocol.messages import EmbargoNotice
+from rapid.values import make_many
 
 FRAME: Final = "frame"
 """The bytes are not a valid frame."""
@@ -86,6 +88,8 @@ the same ones."""
 CACHED_ENTRIES = 8
 """Metadata with at most this many entries are validated once and shared, since many members have equal
 ones."""
+BY_COLUMNS = 16
+"""The fewest members that are read by columns."""
 
 _STATUSES_BY_NUMBER: Final = {int(status): status for status in Status}
 _REASONS_BY_NUMBER: Final = {int(reason): reason for reason in AlertReason}
@@ -165,11 +169,39 @@ def member(value: Member) -> pb.Member:
 
 
 def read_member(raw: pb.Member) -> Member:
-    node_id, metadata = read_identifier(NodeId, raw.node_id), raw.metadata
+    node_id = read_identifier(NodeId, raw.node_id)
+    return Member(read_endpoint(raw.endpoint), node_id, _read_map(raw.metadata), not raw.non_voter)
+
+
+def read_members(raw: Sequence[pb.Member]) -> list[Member]:
+    """Do the same as :func:`read_member` for a list. A long one is read by columns, which is faster."""
+    if len(raw) < BY_COLUMNS:
+        return list(map(read_member, raw))
+    hosts, ports, node_ids, metadata, votes = [], [], [], [], []
+    no_metadata = checked_metadata({})
+    for one in raw:
+        address = one.endpoint
+        hosts.append(address.host)
+        ports.append(address.port)
+        node_ids.append(one.node_id)
+        metadata.append(_read_map(entries) if (entries := one.metadata) else no_metadata)
+        votes.append(not one.non_voter)
+    if set(map(len, node_ids)) != {NodeId.SIZE}:
+        raise WireError(IDENTIFIER)
+    if 0 in ports:
+        raise WireError(ENDPOINT)
+    try:
+        endpoints = checked_endpoints(hosts, ports)
+    except EndpointError as error:
+        raise WireError(ENDPOINT) from error
+    return make_many(Member, endpoints, list(map(NodeId, node_ids)), metadata, votes)
+
+
+def _read_map(metadata: Mapping[str, str]) -> Mapping[str, str]:
     # items() of protobuf's maps is written in Python, and takes longer
     entries = tuple([(key, metadata[key]) for key in metadata]) if metadata else ()
     read = _cached_metadata if len(entries) <= CACHED_ENTRIES else _read_metadata
-    return Member(read_endpoint(raw.endpoint), node_id, read(entries), not raw.non_voter)
+    return read(entries)
 
 
 def _read_metadata(entries: tuple[tuple[str, str], ...]) -> Mapping[str, str]:
@@ -287,7 +319,7 @@ def _cached_cut(data: bytes) -> Cut:
 def _read_changes(raw: pb.Cut) -> Cut:
     return Cut.of(
         map(read_removal, raw.removed),
-        map(read_member, raw.joined),
+        read_members(raw.joined),
         map(read_member, raw.updated),
         read_values(raw.writes),
     )

@@ -26,3 +26,40 @@ def test_metadata_beyond_the_limit_are_refused_each_time(entries: int) -> None:
     for _ in range(2):
         with pytest.raises(WireError, match=values.METADATA):
             values.read_member(raw)
+
+
+def long_list():
+    hosts = ["10.0.0.1", "fd00::1", "Näme_1", "10.0.0.1"]
+    return [
+        Member(
+            Endpoint(hosts[n % 4], 65535 - n),
+            NodeId(bytes([n]) * 16),
+            {"n": str(n)} if n % 3 else {},
+            n % 5 > 0,
+        )
+        for n in range(values.BY_COLUMNS)
+    ]
+
+
+def test_a_long_list_is_read_like_its_single_members():
+    members = long_list()
+    read = values.read_members([values.member(one) for one in members])
+    assert repr(read) == repr(members)
+    assert set(read) == set(members)
+    assert {type(one.metadata) for one in read} == {type(members[0].metadata)}
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "reason"),
+    [
+        *[("host", host, values.ENDPOINT) for host in ("", "a b", "a\n", "a:b", "a/b", "\x07", "a" * 256)],
+        *[("port", port, values.ENDPOINT) for port in (0, 65536)],
+        *[("node_id", bytes(size), values.IDENTIFIER) for size in (0, 15, 17)],
+    ],
+)
+def test_one_malformed_member_spoils_a_long_list(field, value, reason):
+    raw = [values.member(one) for one in long_list()]
+    setattr(raw[7] if field == "node_id" else raw[7].endpoint, field, value)
+    with pytest.raises(WireError) as raised:
+        values.read_members(raw)
+    assert raised.value.reason == reason
