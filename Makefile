@@ -102,7 +102,7 @@ quick: $(VENV)/.installed-quick
 
 ## the everyday tests of all features; WORKERS=0 runs them in one process
 test: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest $(IN_PARALLEL) $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest $(IN_PARALLEL) --part=everyday $(PYTEST_FLAGS)
 
 ## what make test leaves out: slower cases, and the tests of tools and documents
 test-rest: $(VENV)/.installed-dev

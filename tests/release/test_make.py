@@ -1,7 +1,9 @@
 """What the make targets may install, and which failures stop them."""
 
 import os
+import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -35,3 +37,15 @@ def test_only_a_failure_of_this_library_fails_the_smoke_test(tmp_path, failing, 
         command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=60, check=False
     )
     assert (done.returncode == 0, "kinship" in done.stderr) == (passes, passes)
+
+
+@pytest.mark.parametrize("failing", ["nothing", "lint", "types", "test", "test-rest", "check-package"])
+def test_ci_fails_when_a_step_fails_in_the_foreground_or_the_background(tmp_path, failing):
+    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
+    write_program(tmp_path / "make", f'echo "output of $1"; [ "$1" != {failing} ]')
+    variables = {"PATH": f"{tmp_path}:/usr/bin:/bin", "HOME": str(tmp_path), "PYTHON": sys.executable}
+    done = subprocess.run(
+        tmp_path / ".ci/run", env=variables, capture_output=True, text=True, timeout=100, check=False
+    )
+    fails = failing != "nothing"
+    assert (done.returncode, f"output of {failing}\n" in done.stdout) == (fails, fails)
