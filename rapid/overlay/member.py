@@ -32,14 +32,14 @@ class Endpoint(NamedTuple):
     host: str
     """A host name, an IPv4 address, or an IPv6 address without brackets."""
     port: int
-    """The TCP port, from 0 to 65535. Port 0 stands for any free one, where a member listens."""
+    """The TCP port, from 0 to 65535. In a listen address, port 0 means any free port."""
 
     @classmethod
     def parse(cls, text: str) -> Endpoint:
         """Read ``host:port``, or ``[host]:port`` for an IPv6 address.
 
         Raises:
-            EndpointError: The text is something else.
+            EndpointError: The text has another format.
         """
         if "://" in text:
             raise EndpointError(f"invalid address {text!r}: expected HOST:PORT, not a URL")
@@ -56,7 +56,8 @@ class Endpoint(NamedTuple):
             raise EndpointError(f"invalid address {text!r}: expected HOST:PORT, with a single port")
         if bracketed is not (":" in host):
             raise EndpointError(
-                f"invalid address {text!r}: write an IPv6 address, and only that, in brackets, as [::1]:7400"
+                f"invalid address {text!r}: IPv6 addresses need brackets, and other hosts must not have"
+                " them, as in [::1]:7400"
             )
         if not colon or not host or not (port.isascii() and port.isdigit() and len(port) <= 5):
             raise EndpointError(f"invalid address {text!r}: expected HOST:PORT, such as 10.0.0.5:7400")
@@ -153,14 +154,14 @@ class Identifier(bytes):
         """Read 32 hexadecimal digits, as ``str()`` gives them.
 
         Raises:
-            ValueError: The text is something else.
+            ValueError: The text has another format.
         """
         try:
             raw = bytes.fromhex(text)
         except (TypeError, ValueError):
             raw = b""
         if len(raw) != cls.SIZE:
-            raise ValueError(f"{text!r} is not valid; take {2 * cls.SIZE} hexadecimal digits")
+            raise ValueError(f"expected {2 * cls.SIZE} hexadecimal digits, got {text!r}")
         return cls(raw)
 
     def __str__(self) -> str:
@@ -174,7 +175,7 @@ class NodeId(Identifier):
     """The identity of one process as a member. A process that is restarted has a new one.
 
     87 bits are random. The others state the protocol level of the process and whether it has a state file,
-    as those of a UUID state its version: members of all versions pass node ids on unchanged.
+    like the version bits of a UUID. Members of all versions pass node ids on unchanged.
     """
 
     __slots__ = ()
@@ -211,7 +212,7 @@ class Metadata(dict[str, str]):
     __slots__ = ()
 
     def _refuse(self, *args: object, **kwargs: object) -> NoReturn:
-        raise TypeError("metadata are read-only; make a dict of them, and call update() on the Cluster")
+        raise TypeError("metadata are read-only; copy them into a dict, and call update() on the Cluster")
 
     # only writing is replaced, so reading is as fast as from a dict
     __setitem__ = __delitem__ = __ior__ = _refuse
@@ -303,11 +304,13 @@ def may_resume(member: Member) -> bool:
 def checked_cluster_name(name: str) -> str:
     """Validate a cluster name, which may be empty. Raises :class:`SettingsError`."""
     if not isinstance(name, str):
-        raise SettingsError("cluster_name", f"{name!r} is not a str; take one")
+        raise SettingsError("cluster_name", f"expected a str, got {name!r}")
     if not name.isprintable():
         raise SettingsError("cluster_name", f"{name!r} has characters that are not printable")
     if (size := len(name.encode())) > CLUSTER_NAME_LIMIT:
-        raise SettingsError("cluster_name", f"{size} bytes in UTF-8; take at most {CLUSTER_NAME_LIMIT}")
+        raise SettingsError(
+            "cluster_name", f"must be at most {CLUSTER_NAME_LIMIT} bytes in UTF-8, got {size} bytes"
+        )
     return name
 
 
@@ -323,14 +326,17 @@ def checked_metadata(metadata: Mapping[str, str]) -> Mapping[str, str]:
             size += len(key.encode()) + len(value.encode())
         except UnicodeEncodeError:
             raise MetadataError(
-                f"invalid metadata {key!r}: {value!r}: it cannot be encoded as UTF-8; take other characters"
+                f"invalid metadata {key!r}: {value!r}: it cannot be encoded as UTF-8; use other characters"
             ) from None
     if (packed := metadata.get(PACKED_OFFERS)) is not None:
         if len(packed) > PACKED_LIMIT or not packed.isascii():
-            raise MetadataError(f"the blocks take {len(packed)} bytes, and the limit is {PACKED_LIMIT}")
+            raise MetadataError(
+                f"announcing this member's contexts needs {len(packed)} bytes, and the limit is"
+                f" {PACKED_LIMIT}"
+            )
         size -= len(PACKED_OFFERS) + len(packed)
     if size > METADATA_LIMIT:
         raise MetadataError(
-            f"the metadata take {size} bytes; take at most {METADATA_LIMIT}, and keep the rest elsewhere"
+            f"the metadata have {size} bytes, but the limit is {METADATA_LIMIT}; store large data elsewhere"
         )
     return Metadata(sorted(metadata.items())) if metadata else _NO_METADATA

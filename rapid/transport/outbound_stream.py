@@ -116,7 +116,8 @@ class OutboundStream(Stream):
         # names
         if name_of(sender.host) != name_of(self.endpoint.host):
             raise IdentityError(
-                f"it answers as {sender}, which verify_address does not allow; call it by that name"
+                f"it answers as {sender}, which verify_address does not allow; use that address to connect"
+                " to it"
             )
 
     async def _write(self) -> None:

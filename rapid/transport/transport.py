@@ -216,7 +216,7 @@ class Transport:
         except RuntimeError as error:
             raise BindError(f"cannot listen on {listen}: {error}") from error
         if self.tls is None and not _is_loopback(listen.host):
-            consequence = "whoever reaches it can join and alert"
+            consequence = "anyone who can reach this port can join the cluster and report members as failed"
             if os.environ.get("RAPID_SECRET") or os.environ.get("RAPID_SECRET_FILE"):
                 # the operator believes the port to be protected
                 consequence += "; the secret in the environment needs tls=rapid.TLS.from_environment()"
@@ -441,7 +441,7 @@ class Transport:
         limit = self.capacity.inbound - (0 if self.calls is None else self.calls.inbound_streams)
         if self._inbound and len(self._inbound) >= limit:
             if self._is_new(CROWDED):
-                log.warning(CROWDED, limit=limit, consequence="those that are quiet are ended")
+                log.warning(CROWDED, limit=limit, consequence="idle streams are closed")
             if not self._make_room(stream.last_received):
                 self.stats["rejected:stream"] += 1
                 return False
