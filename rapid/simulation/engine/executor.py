@@ -84,7 +84,9 @@ class Executor:
         if not process.alive or process.paused:
             self._defer(process, self._accept, process, message, sender)
         elif self._machines is not None:
-            self._machines.receive(process, sender, self._receive_late, process, message, sender)
+            if not self._machines.receive(process, sender, self._receive_late, process, message, sender):
+                self._counts["connections_turned_away"] += 1
+                self._fail_to_send(sender, process.host, process.number, False)
         elif process.host.delay or process.queue:
             self._counts["inputs_handled_slowly"] += 1
             process.queue.append((message, sender))

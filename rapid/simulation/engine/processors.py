@@ -49,15 +49,20 @@ class Processors:
     members: int | None = None
     """The number of addresses on each machine, in the order of their addition. None means that all addresses
     are on one machine."""
+    prompt_timers: bool = False
+    """Whether a timer runs before the messages that wait for its member. It does so in a real member, whose
+    messages queue inside gRPC. Its timers then reveal little of an overload."""
+    connections: int | None = None
+    """How many new connections may wait for one member. It closes further ones at once. None means no limit."""
 
     def __post_init__(self) -> None:
         for field in fields(self):
             value = getattr(self, field.name)
-            if field.name in ("cores", "members"):
+            if field.name in ("cores", "members", "connections"):
                 if (value is None and field.name == "cores") or (value is not None and value < 1):
-                    raise ScenarioError(field.name, f"{value}; take at least 1")
+                    raise ScenarioError(field.name, f"must be at least 1, got {value}")
             elif not (isfinite(value) and value >= 0):
-                raise ScenarioError(field.name, f"{value} s; take 0 or more")
+                raise ScenarioError(field.name, f"must be at least 0, got {value} s")
 
     @classmethod
     def measured(cls, *, cores: int = 1, members: int | None = None) -> Processors:
@@ -96,7 +101,7 @@ class _Machine:
 class _Load:
     """The work and the connections of one process."""
 
-    __slots__ = ("busy", "connections", "inputs", "machine", "new", "outputs", "process")
+    __slots__ = ("busy", "connections", "inputs", "machine", "new", "outputs", "process", "unaccepted")
 
     def __init__(self, process: Process, machine: _Machine) -> None:
         self.process = process
@@ -110,6 +115,8 @@ class _Load:
         """The time of the last message to each connected peer."""
         self.new: set[Endpoint] = set()
         """The peers that have not accepted its connection yet."""
+        self.unaccepted = 0
+        """The new connections of peers among its inputs."""
 
 
 class Machines:
@@ -127,14 +134,24 @@ class Machines:
 
     # -- work
 
-    def receive(self, process: Process, sender: Process, handler: Callable[..., None], *args: object) -> None:
-        """Call the handler of a received message after the time that it takes."""
+    def receive(self, process: Process, sender: Process, handler: Callable[..., None], *args: object) -> bool:
+        """Call the handler of a message after the time that it takes. Return False if it is turned away."""
         seconds = self.processors.received + process.host.delay
         new = self._load(sender).new
         if new and process.host.endpoint in new:
+            load, limit = self._load(process), self.processors.connections
+            if limit is not None and load.unaccepted >= limit:
+                return False
             new.discard(process.host.endpoint)
             seconds += self.processors.accepted
+            load.unaccepted += 1
+            handler, args = self._accept, (load, handler, args)
         self._add_input(process, (seconds, handler, args))
+        return True
+
+    def _accept(self, load: _Load, handler: Callable[..., None], args: tuple[object, ...]) -> None:
+        load.unaccepted -= 1
+        handler(*args)
 
     def fail(self, process: Process, peer: Endpoint, handler: Callable[..., None], *args: object) -> None:
         """Close the connection to a peer, and call the handler of its failure after the time it takes."""
@@ -145,7 +162,9 @@ class Machines:
 
     def wake(self, process: Process, handler: Callable[..., None], *args: object) -> None:
         """Call the handler of a timer when the process has a core."""
-        self._add_input(process, (0.0, handler, args))
+        load = self._load(process)
+        (load.inputs.appendleft if self.processors.prompt_timers else load.inputs.append)((0.0, handler, args))
+        self._queue(load)
 
     def carry_out(
         self, process: Process, outputs: list[Output], handler: Callable[[Process, list[Output]], None]
