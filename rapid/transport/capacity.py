@@ -11,6 +11,9 @@ from rapid.overlay.member import Endpoint
 
 MAX_INBOUND = 640
 """The most streams from peers, with any number of descriptors: gRPC buffers a frame of each."""
+MAX_CONNECTIONS = 2560
+"""The most connections from peers. Joiners beyond ``MAX_INBOUND`` wait on theirs for their turn.
+One that is turned away backs off, and may need a view change of its own."""
 MAX_OUTBOUND = 2048
 """The most streams to peers."""
 MIN_RESERVE = 48
@@ -48,7 +51,8 @@ def capacity(descriptors: int | None = None) -> Capacity:
         descriptors = descriptor_limit()
     half = max(MIN_STREAMS, (descriptors - max(MIN_RESERVE, descriptors // 4)) // 2)
     inbound = max(MIN_STREAMS, min(MAX_INBOUND, half * 4 // 5))
-    return Capacity(inbound, inbound + max(2, inbound // 4), min(MAX_OUTBOUND, half), inbound // 2)
+    connections = max(inbound + 2, min(MAX_CONNECTIONS, half))
+    return Capacity(inbound, connections, min(MAX_OUTBOUND, half), inbound // 2)
 
 
 def descriptor_limit() -> int:

@@ -33,6 +33,13 @@ CALL_FRAME = 1024 * 1024 + 4096
 threads, and reading a larger one would delay the protocol."""
 CALL_WINDOW = 2 * CALL_FRAME
 """Bytes that a peer may send on a stream before this member has read them. At 30 ms that is 66 MB/s."""
+STRETCH_FROM = 5.0
+"""The longest ``probe_interval`` that the transport's timeouts suit: that of ``Settings.wan()``."""
+
+
+def stretch(seconds: float, settings: Settings) -> float:
+    """Lengthen a timeout for slow settings, so that no connection is closed between two probes."""
+    return seconds * max(1.0, settings.probe_interval / STRETCH_FROM)
 
 
 def server_options(settings: Settings, connections: int) -> Options:
@@ -45,8 +52,8 @@ def server_options(settings: Settings, connections: int) -> Options:
         # a peer needs one stream, and may open the next while it is closing the last
         ("grpc.max_concurrent_streams", 2),
         ("grpc.max_allowed_incoming_connections", connections),
-        ("grpc.max_connection_idle_ms", _milliseconds(UNUSED_TIMEOUT)),
-        ("grpc.server_handshake_timeout_ms", _milliseconds(HANDSHAKE_TIMEOUT)),
+        ("grpc.max_connection_idle_ms", _milliseconds(stretch(UNUSED_TIMEOUT, settings))),
+        ("grpc.server_handshake_timeout_ms", _milliseconds(stretch(HANDSHAKE_TIMEOUT, settings))),
         # peers ping after some time without data, which gRPC must not treat as abuse
         ("grpc.http2.max_ping_strikes", 0),
         ("grpc.keepalive_permit_without_calls", 1),

@@ -15,7 +15,7 @@ from rapid.errors import IdentityError, WireError
 from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
 from rapid.transport.capacity import Openings
-from rapid.transport.grpc_options import channel_options
+from rapid.transport.grpc_options import channel_options, stretch
 from rapid.transport.handshake import is_tls_mismatch
 from rapid.transport.resolver import Resolver, explained, is_address
 from rapid.transport.streams import ENDED, METHOD, SERVER_METADATA, Stream, StreamHost
@@ -144,7 +144,7 @@ class OutboundStream(Stream):
             await asyncio.sleep(pause)
         self._addresses = addresses = await resolve(self._host.resolver, self.endpoint.host, timeout)
         if self._failed_at is not None and await self._host.listens(addresses, self.endpoint.port):
-            timeout = max(CONNECT_TIMEOUT_BUSY, timeout)
+            timeout = stretch(CONNECT_TIMEOUT_BUSY, settings)
         self._channel = self._host.dial(self.endpoint, addresses, channel_options(settings, timeout))
         self._call = self._channel.stream_stream(METHOD)()
         if not await await_greeting(self._call, timeout):

@@ -14,6 +14,7 @@ from rapid.proto.frames import MESSAGE_LIMIT, ByteBudget, FrameReader, FrameWrit
 from rapid.proto.pieces import Encoded
 from rapid.protocol.messages import Header, Message
 from rapid.settings import Settings
+from rapid.transport.grpc_options import stretch
 from rapid.transport.rearming_timeout import RearmingTimeout
 
 if TYPE_CHECKING:
@@ -85,7 +86,7 @@ class Stream:
         self.sender: Endpoint | None = None
         self.join_attempt = 0
         """The number of the peer's last join request, which a refusal has to repeat."""
-        self._unread = RearmingTimeout(WRITE_TIMEOUT)
+        self._unread = RearmingTimeout(stretch(WRITE_TIMEOUT, host.settings))
         self._writing: asyncio.Task[None] | None = None
         self._queued: asyncio.Future[None] | None = None
         """The writer awaits this while the queue is empty, which costs less than a task per message."""

@@ -26,7 +26,7 @@ from rapid.transport import untraced
 from rapid.transport.aliases import Aliases
 from rapid.transport.capacity import Capacity, Openings, capacity
 from rapid.transport.free_port import try_bind
-from rapid.transport.grpc_options import Options, server_options
+from rapid.transport.grpc_options import Options, server_options, stretch
 from rapid.transport.handshake import CLOSED, explain_closure, handshake_problem, is_closure
 from rapid.transport.outbound_stream import OutboundStream, tcp_listens
 from rapid.transport.pure_protobuf import warn_of_pure_protobuf
@@ -277,7 +277,7 @@ class Transport:
         for stream in self._outbound.values():
             if stream.to_seed:
                 stream.to_seed = False
-                stream.last_put = min(stream.last_put, expires - IDLE_TIMEOUT)
+                stream.last_put = min(stream.last_put, expires - stretch(IDLE_TIMEOUT, self.settings))
 
     def reply(self, token: Hashable, message: Message) -> None:
         """Queue a reply on the stream of ``token``. It is dropped and counted when the stream has ended."""
@@ -460,7 +460,7 @@ class Transport:
             assert isinstance(evicted, InboundStream), "deliver() adds only these"
         else:
             evicted, reason = min(self._inbound, key=attrgetter("last_received")), EVICTED
-            if now - evicted.last_received < MIN_QUIET:
+            if now - evicted.last_received < stretch(MIN_QUIET, self.settings):
                 return False
         self.inbound_closed(evicted)
         evicted.end(reason)
@@ -473,7 +473,7 @@ class Transport:
 
     def _sweep_idle(self) -> None:
         loop = asyncio.get_running_loop()
-        long_ago = loop.time() - IDLE_TIMEOUT
+        long_ago = loop.time() - stretch(IDLE_TIMEOUT, self.settings)
         for endpoint, stream in list(self._outbound.items()):
             if stream.last_put < long_ago:
                 del self._outbound[endpoint]
@@ -481,7 +481,7 @@ class Transport:
         self.spares.close_unused(long_ago)
         for inbound in list(self._inbound):
             timeout = QUIET_TIMEOUT if inbound.received else FIRST_FRAME_TIMEOUT
-            if inbound.last_received < loop.time() - timeout:
+            if inbound.last_received < loop.time() - stretch(timeout, self.settings):
                 self.stats["streams_timed_out"] += 1
                 inbound.end("closed after a long time without a message")
         if 2 * len(self._inbound) < self.capacity.inbound:
