@@ -130,7 +130,7 @@ class AdminServer:
         except ModuleNotFoundError as missing:
             raise MissingExtraError("Admin.serve", "agent", missing.name) from missing
         if self._thread is not None:
-            raise StateError("this context cannot be entered twice; call serve() again")
+            raise StateError("this context can be entered only once; call serve() again")
         self._cluster._services.require_same_process()
         listening = bound(self._listen, "another address")  # from now on, connections wait for the thread
         host = self._listen.host

@@ -132,7 +132,7 @@ class placed_shards(shards[Key]):  # noqa: N801 - it reads like a function, as r
 
     async def __aenter__(self) -> Self:
         if self._supervisor is not None:
-            raise StateError("this context cannot be entered twice; create a new one")
+            raise StateError("this context can be entered only once; create a new one")
         async with AsyncExitStack() as stack:
             loops = [self._planner.watch]
             if self._rules is not None:

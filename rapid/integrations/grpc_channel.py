@@ -202,7 +202,7 @@ class FollowingChannel(_ChannelMethods):
     async def __aenter__(self) -> Self:
         """Follow the cluster. Raises StateError when it has not started, or when this was entered before."""
         if self._unsubscribe is not None:
-            raise StateError("a FollowingChannel cannot be entered twice; create a new one")
+            raise StateError("a FollowingChannel can be entered only once; create a new one")
         self._providers = self._follow(self._cluster.view)
         # channels to removed members must close even when there are no calls
         self._unsubscribe = self._cluster.subscribe(self._on_change)

@@ -58,7 +58,7 @@ class Service(LockBlock):
     def entering(self) -> Iterator[Future[None]]:
         """Begin to run, and surround the wait for the future, which is done when the block takes claims."""
         if self._is_entered:
-            raise StateError("this context cannot be entered twice; create a new one")
+            raise StateError("this context can be entered only once; create a new one")
         self.services.require_member()
         environment = self.services.environment
         self._context = Context()  # without the lease of the code that enters the block

@@ -140,7 +140,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     async def __aenter__(self) -> Self:
         if self._entered:
-            raise StateError("this context cannot be entered twice; create a new one")
+            raise StateError("this context can be entered only once; create a new one")
         services, service = self._services, f"publish:{self._name}"
         services.require_member()
         self._loop, self._context = asyncio.get_running_loop(), copy_context()

@@ -53,7 +53,7 @@ class Block(Generic[Key]):
         if self._services.view is not None:
             await self._wait_for_abandoned()
         if self._supervisor is not None:
-            raise StateError("this context cannot be entered twice; create a new one")
+            raise StateError("this context can be entered only once; create a new one")
         services = self._services
         services.require_view()
         offer = self._create_offer(services)

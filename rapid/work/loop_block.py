@@ -32,7 +32,7 @@ class LoopBlock:
             StateError: It was entered before, or no thread can be started.
         """
         if self._began:
-            raise StateError("this context cannot be entered twice; create a new one")
+            raise StateError("this context can be entered only once; create a new one")
         self._began = True
         try:
             try:

@@ -307,7 +307,7 @@ async def test_it_is_used_in_its_block() -> None:
             await echo("hello")
         with pytest.raises(rapid.StateError, match="async with"):
             echo("hello")
-        with pytest.raises(rapid.StateError, match="twice"):
+        with pytest.raises(rapid.StateError, match="once"):
             await channel.__aenter__()
 
 

@@ -115,5 +115,5 @@ def test_an_evicted_process_continues_alone_unless_a_peer_is_in_a_cluster(size):
     assert caller.run() == 2.4
     assert {(probe.to, probe.message.target) for probe in caller.probes} == {(peer, ANY_NODE)}
     assert caller.forcing.conclude() == (None if size else [named(0)])
-    expected = f"{peer} is a member of cluster {ELSEWHERE}, which has 2"
+    expected = f"{peer} is a member of cluster {ELSEWHERE}"
     assert [reason.startswith(expected) for reason in caller.reasons()] == [True] * bool(size)

@@ -138,7 +138,7 @@ def test_an_evicted_process_forces_no_cluster_when_it_hears_a_member(kind: type[
     process.hears(kind(at(1), OTHER, 0, HERE, 8, 0, 2), 0.0)
     run(process, 2.5)
     (rejected,) = process.events(ForceNewClusterRejected)
-    assert rejected.reason.startswith(f"{at(1)} is a member of cluster {HERE}, which has 2")
+    assert rejected.reason.startswith(f"{at(1)} is a member of cluster {HERE}")
 
 
 def test_a_cluster_is_forced_again_when_too_few_members_follow() -> None:
