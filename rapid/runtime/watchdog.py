@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from rapid.log import log
 from rapid.overlay.bounded import BoundedDict
+from rapid.protocol.join.contacts import CROWDED
 from rapid.protocol.outputs import (
     Event,
     Evicted,
@@ -173,7 +174,8 @@ class Watchdog:
             return None
         errors, transport = self.driver.seed_errors(), self.driver.transport
         # a seed answers on the joiner's own connection, but observers must open one to the joiner
-        if transport.stats["messages_received"] and not transport.stats["streams_accepted"] and not errors:
+        is_unreached = transport.stats["messages_received"] and not transport.stats["streams_accepted"]
+        if is_unreached and not errors and not reason.endswith(CROWDED):  # in a crowd, it waits for its turn
             errors = [f"no member has connected to {transport.me}: check `advertise`, and the firewall"]
         return causes.explain_join(reason, errors)
 

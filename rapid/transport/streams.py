@@ -256,6 +256,8 @@ class InboundStream(Stream):
         self.received: bool = False
         """Whether a frame was received."""
         self.last_received: float = self._loop.time()
+        self.is_dismissed: bool = False
+        """Whether the stream had to give way to another, while its joiner still waits for an answer."""
 
     def end(self, why: str, code: grpc.StatusCode = grpc.StatusCode.RESOURCE_EXHAUSTED) -> None:
         """Make :meth:`run` end the stream. With the default code the peer sees that this process is alive."""

@@ -281,6 +281,9 @@ class Transport:
 
     def reply(self, token: Hashable, message: Message) -> None:
         """Queue a reply on the stream of ``token``. It is dropped and counted when the stream has ended."""
+        if isinstance(token, InboundStream) and token.is_dismissed and token.sender is not None:
+            self.send(token.sender, message)  # the joiner was told that its request stands
+            return
         if not isinstance(token, Stream) or token.closed or self.closed:
             self.stats["dropped:reply"] += 1
             return
@@ -458,6 +461,7 @@ class Transport:
         if self._waiting_joiners:
             evicted, reason = next(iter(self._waiting_joiners)), DISMISSED
             assert isinstance(evicted, InboundStream), "deliver() adds only these"
+            evicted.is_dismissed = True
         else:
             evicted, reason = min(self._inbound, key=attrgetter("last_received")), EVICTED
             if now - evicted.last_received < stretch(MIN_QUIET, self.settings):

@@ -6,7 +6,7 @@ import pytest
 
 import rapid
 from rapid.overlay.member import ClusterId, Member
-from rapid.protocol.messages import JoinRequest, ObserveRequest
+from rapid.protocol.messages import Admitted, JoinRequest, ObserveRequest
 from rapid.settings import Settings
 from rapid.transport import transport
 from tests.support.library_loop import on_library_loop
@@ -35,6 +35,19 @@ async def test_waiting_joiners_give_way_without_a_failure(monkeypatch: pytest.Mo
         assert [one.failures for one in (member, first, second, third)] == [[]] * 4
         assert (seed.stats["streams_evicted_inbound"], seed.stats["rejected:stream"]) == (2, 0)
         assert {stream.sender for stream in seed.transport._inbound} == {member.me, third.me}
+
+
+@on_library_loop
+async def test_a_joiner_that_gave_way_still_gets_its_answer(monkeypatch):
+    limited(monkeypatch, inbound=1)
+    async with peer() as seed, peer() as first, peer() as second:
+        ask_to_relay(first, seed)
+        await until(lambda: seed.messages)
+        (token,) = seed.transport.inbound
+        ask_to_relay(second, seed)
+        await until(lambda: token.closed)
+        seed.transport.reply(token, answer := Admitted(seed.me, ClusterId(b"c" * 16), 2))
+        await until(lambda: first.messages == [answer])
 
 
 @on_library_loop

@@ -16,6 +16,8 @@ CLUSTER_MEMORY = 10
 """How long a process refrains from founding after hearing of a cluster, in ``join_attempt_timeout``."""
 TRUSTED_LIMIT = 3
 """The maximum number of probing members to ask besides the seeds, and of remembered clusters."""
+CROWDED = "processes are waiting to join there"
+"""The end of the reason for waiting at a busy seed."""
 
 _T = TypeVar("_T", bound=Hashable)
 
@@ -241,7 +243,8 @@ def not_admitted(reply: JoinReply, me: Endpoint) -> str:
     """Describe the problem of a joiner that asked the observers in this reply and was not admitted."""
     held = f": an earlier process at {me} is still a member" if reply.old_observers else ""
     lost = f" ({reply.sender}: {reply.detail})" if reply.detail else ""
-    return f"cluster {reply.cluster_id} has not admitted this process yet{held}{lost}"
+    crowd = f"; {reply.sender}: {reply.crowd} {CROWDED}" if reply.crowd else ""
+    return f"cluster {reply.cluster_id} has not admitted this process yet{held}{lost}{crowd}"
 
 
 def _remember(known: dict[_T, None], new: Sequence[_T], limit: int) -> None:
