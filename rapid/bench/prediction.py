@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 
 from rapid.agent.fleet import Overdue
 from rapid.bench.embedded.group import slow_settings
@@ -13,6 +14,7 @@ from rapid.bench.progress import Progress
 from rapid.bench.store import Plan, Process
 from rapid.bench.trial import FOUNDER, JOINER
 from rapid.simulation import Processors, World
+from rapid.transport.capacity import MAX_CONNECTIONS
 
 EXPERIMENTS = ("bootstrap", "crash", "freeze", "bootstrap-crash")
 MODELS = {peer.name: "rapid-voters-model" if peer.voters else "rapid-model" for peer in PEERS if peer.module}
@@ -33,7 +35,10 @@ class Prediction:
         self._progress = progress
         self._killed: dict[int, float] = {}
         settings = slow_settings(plan.layout.slow, 2 * limit)
-        self.world = World(plan.number, settings, processors=Processors.measured(cores=cores))
+        processors = replace(
+            Processors.measured(cores=cores), prompt_timers=True, connections=MAX_CONNECTIONS
+        )
+        self.world = World(plan.number, settings, processors=processors)
         voters = min(named(plan.system.removesuffix("-model")).voters or plan.nodes, plan.nodes)
         self.world.add_members(voters)
         if voters < plan.nodes:

@@ -29,6 +29,7 @@ class Edge:
         "passed",
         "phase",
         "deferred",
+        "queued",
         "refused_at",
         "repeats",
         "replaced",
@@ -52,6 +53,8 @@ class Edge:
         """When the latest probes without an answer were sent, by their numbers."""
         self.late = 0.0
         """By how many seconds the last answer missed the time to resend its probe."""
+        self.queued = 0.0
+        """The same with a higher limit. A miss only lowers it, since the answer may still be in a queue."""
         self.outcomes = 0
         self.streak = 0
         """The number of consecutive successful probes."""

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from rapid.detection.alert import AlertReason
 from rapid.detection.backoff import backoff
-from rapid.detection.edge import IDLE, PROBED, PROBED_TWICE, Edge
+from rapid.detection.edge import IDLE, INITIAL_MISSES_ALLOWED, PROBED, PROBED_TWICE, Edge
 from rapid.detection.failure_detector import FailureDetectorFactory
 from rapid.detection.link_quality import LinkQuality
 from rapid.detection.subject_reports import ring_bits
@@ -24,6 +24,10 @@ LAG_PER_SKIPPED_PROBE = 0.05
 """Seconds of timer lag for which one probe of a healthy subject is skipped."""
 MAX_SKIPPED_PROBES = 3
 """The maximum number of probes skipped because of lag, or of a view change."""
+PAUSE_PER_QUEUEING = 4
+"""The next probe also waits for this multiple of the time that messages spend in queues, so those drain."""
+MAX_QUEUEING_PAUSE = 12
+"""The limit of that wait, and of the measured time, in intervals."""
 SKIPPED_PER_REFUSAL = 2
 """How many times as many probes are skipped of a subject that is reported for refusing them. Each opens a
 connection, which costs as much as six answered probes."""
@@ -40,6 +44,8 @@ BULK_JOIN = 30
 """The number of new members in one view above which the first probes of new subjects are delayed."""
 BULK_JOIN_PER_INTERVAL = 100
 """The number of further new members that delays the first probes by one interval."""
+BULK_JOIN_LONGEST_INTERVAL = 2.0
+"""Longer intervals count as this many seconds there, because a view does not spread more slowly with them."""
 BULK_JOIN_MAX_INTERVALS = 5.0
 """The maximum delay of first probes, in intervals. They open connections, which on a shared machine would
 delay the view for the other members."""
@@ -94,7 +100,8 @@ class Monitor:
       seconds until the failure detector decides. After that, lag makes these costly probes rare.
     - A faulty edge is reported unless the network excuses it; see :class:`LinkQuality`.
     - When most subjects answer late, the machine or the network is overloaded. That counts as lag, which
-      lengthens the timeouts and skips probes.
+      lengthens the timeouts and skips probes. In a large cluster a probe is then not resent, and neither is
+      one that may still wait for its connection.
     - When this process was suspended itself, the outcomes of that time are discarded, and ``stats`` counts a
       stall.
     """
@@ -159,15 +166,15 @@ class Monitor:
         failed member: a busy member then goes on deferring probes, while the decision reaches the others.
         """
         self._align(configuration.size)
+        self._lag.is_large = configuration.size > self._settings.full_mesh_limit
         self._links.minority = minority = max(0, configuration.size - 1) // 2
         self._minority = minority if configuration.size < configuration.k else 0
         watched = configuration.subjects(me) if me in configuration else ()
         returned = {endpoint for endpoint in self._seats if endpoint in configuration}
         self._seats = [seat.endpoint for seat in configuration.seats]
-        intervals = min(max(0, joined - BULK_JOIN) / BULK_JOIN_PER_INTERVAL, BULK_JOIN_MAX_INTERVALS)
-        rest = intervals * self._settings.probe_interval
+        first_probe = self._schedule_first_probes(joined, now)
         if after_failure:  # only a probe can cause the next such view, so the deferrals cannot add up
-            rest = max(rest, self._defer_while_busy(now))
+            first_probe = max(first_probe, self._next_tick(now + self._defer_while_busy(now)))
         edges: dict[Endpoint, Edge] = {}
         for endpoint in dict.fromkeys((*watched, *others)):
             subject = configuration.participant(endpoint)
@@ -175,13 +182,23 @@ class Monitor:
             rings = ring_bits(watched, endpoint)
             edge = self.edges.get(endpoint)
             if edge is None or edge.subject.node_id != subject.node_id or endpoint in returned:
-                edge = Edge(subject, rings, self._make_failure_detector(), self._next_tick(now + rest))
+                edge = Edge(subject, rings, self._make_failure_detector(), first_probe)
             edge.subject, edge.rings = subject, rings  # it may have been updated
             edges[endpoint] = edge
         kept = {endpoint for endpoint, edge in edges.items() if self.edges.get(endpoint) is edge}
         self._links.watch(kept, edges.keys() - kept)
         self.edges = edges
+        if not self._lag.is_large:
+            self._lag.queueing = 0.0
         self._rebuild_heap()
+
+    def _schedule_first_probes(self, joined: int, now: float) -> float:
+        """Return when to probe new subjects. After a bulk join, members open those connections in turn."""
+        interval = self._settings.probe_interval
+        rest = max(0, joined - BULK_JOIN) / BULK_JOIN_PER_INTERVAL * min(interval, BULK_JOIN_LONGEST_INTERVAL)
+        if rest <= interval:
+            return self._next_tick(now + rest)
+        return now + min(rest, BULK_JOIN_MAX_INTERVALS * interval) + self._share * min(rest, 2 * interval)
 
     def _defer_while_busy(self, now: float) -> float:
         """Defer the probes of reliable subjects anew, in proportion to the lag. Return for how long."""
@@ -224,6 +241,7 @@ class Monitor:
     def stop(self) -> None:
         self.edges = {}
         self._heap = []
+        self._lag.queueing = 0.0
         self._links.watch((), ())
 
     def faulty(self, now: float) -> Sequence[Step]:
@@ -330,17 +348,38 @@ class Monitor:
     def _measure_delay(self, endpoint: Endpoint, sequence: int, now: float) -> None:
         """Count it as lag when most subjects answer late. Timers alone understate a machine's overload."""
         edge = self.edges.get(endpoint)
-        if edge is None or (sent_at := edge.unanswered.pop(sequence, None)) is None:
+        if edge is None:
             return
         timeout = self._settings.probe_timeout
+        if (sent_at := edge.unanswered.pop(sequence, None)) is None:
+            if 0 < sequence < (oldest := min(edge.unanswered, default=0)):  # it is even later than that one
+                self._set_queued(edge, now - edge.unanswered[oldest] - timeout / 2, now)
+            return
         self._set_lateness(edge, min(max(0.0, now - sent_at - timeout / 2), timeout))
         self._lag.on_called(now - self._lateness, now)
+        self._set_queued(edge, now - sent_at - timeout / 2, now)
 
     def _set_lateness(self, edge: Edge, late: float) -> None:
         edge.late = late
         if late or self._lateness:
             worst_first = sorted((other.late for other in self.edges.values()), reverse=True)
             self._lateness = max(worst_first[max(len(worst_first) // 2, self._minority) :], default=0.0)
+
+    def _set_queued(self, edge: Edge, seconds: float, now: float) -> None:
+        edge.queued = min(max(0.0, seconds), MAX_QUEUEING_PAUSE * self._settings.probe_interval)
+        if edge.queued or self._lag.queueing:
+            self._lag.measure_queueing((other.queued for other in self.edges.values()), now)
+
+    def _estimate_queue(self, edge: Edge, now: float) -> float:
+        """Return what a missed probe suggests about queues, before its answer can tell.
+
+        The first miss of a busy member, or on a new connection, counts as a late answer. Each further miss
+        shrinks the estimate, so that a real outage is still noticed.
+        """
+        is_new = edge.misses_allowed == INITIAL_MISSES_ALLOWED
+        if is_new or (edge.streak and self._skipped_probes(now)):
+            return now - edge.sent_at
+        return edge.queued / 4
 
     def _lag_at(self, now: float) -> float:
         """Return the lag. Unlike that of timers, the lateness of answers lasts until the next probe."""
@@ -371,7 +410,8 @@ class Monitor:
             edge.phase = PROBED_TWICE
             # counted from now, so that a delay of this process does not shorten the time for the subject
             self._schedule(edge, now + self._answer_timeout(now))
-            if not edge.acked and edge.repeats <= BACKOFF_AFTER:
+            is_queued = self._lag.queueing > 0 or (self._lag.is_large and edge.misses_allowed > 0)
+            if not edge.acked and edge.repeats <= BACKOFF_AFTER and not is_queued:
                 self._steps.append(ProbeSubject(edge))
         else:
             self._fail(edge, edge.missing, now)
@@ -403,7 +443,8 @@ class Monitor:
             skipped = min(skipped + 1, MAX_SKIPPED_PROBES)  # on top of the interval that it always skips
         # probe all stable subjects in the same intervals, so that the process wakes less often
         every = 2 if edge.streak >= STABLE_AFTER and not skipped else 1
-        after = edge.sent_at + (skipped + 0.5) * interval
+        relief = min(PAUSE_PER_QUEUEING * self._lag.queueing, MAX_QUEUEING_PAUSE * interval)
+        after = edge.sent_at + (skipped + 0.5) * interval + relief
         self._idle_until(edge, max(now, self._next_tick(after, every)))
 
     def _skipped_probes(self, now: float) -> int:
@@ -414,6 +455,7 @@ class Monitor:
         """Record a failed probe unless the subject is excused, schedule the next one, and report a faulty
         edge."""
         settings = self._settings
+        self._set_queued(edge, self._estimate_queue(edge, now) if reason is AlertReason.SILENT else 0.0, now)
         stable, edge.streak = edge.streak >= STABLE_AFTER, 0
         refused = reason is AlertReason.REFUSED
         self._set_lateness(edge, 0.0)
@@ -455,7 +497,7 @@ class Monitor:
 
     def _answer_timeout(self, now: float) -> float:
         """Return the seconds to wait for an answer to each message of a probe."""
-        return (self._settings.probe_timeout + TIMEOUT_PER_LAG * self._lag_at(now)) / 2
+        return (self._settings.probe_timeout + TIMEOUT_PER_LAG * self._lag_at(now)) / 2 + self._lag.queueing
 
     def _align(self, size: int) -> None:
         """Take the phase of this member's group. The groups divide the period of stable subjects evenly."""

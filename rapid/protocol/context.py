@@ -84,7 +84,7 @@ class Context:
         """Whether the seeds can be looked up again, also when the last answer was empty."""
         self.started_alone = False
         """Whether this process was started without seeds, and is one for the others."""
-        self.lag: TimerLag = TimerLag(settings.probe_timeout)
+        self.lag: TimerLag = TimerLag(settings.probe_timeout, settings.probe_interval)
         self.links: LinkQuality = LinkQuality(settings.probe_interval)
         self.lineage: Lineage = Lineage()
         self.embargo: Embargo = Embargo(settings, self.outbox)

@@ -429,15 +429,15 @@ def test_a_few_new_subjects_are_probed_with_the_others() -> None:
     assert bench.edge(bench.one).at == pytest.approx(tick)
 
 
-def test_the_delay_after_a_bulk_join_grows_with_the_probe_interval() -> None:
+def test_the_delay_after_a_bulk_join_grows_less_than_the_probe_interval() -> None:
     settings = Settings.wan()
     bench = Bench(size=6, settings=settings)
     bench.monitor.configure(bench.configuration, at(0), 0.0)
     restarted = Member(bench.one, NodeId(b"r" * 16))
     members = [m if m.endpoint != bench.one else restarted for m in bench.configuration.members]
     renewed = Configuration.of(bench.configuration.cluster_id, 2, members, settings.k)
-    bench.monitor.configure(renewed, at(0), 0.0, 230)
-    assert 2 * settings.probe_interval < bench.edge(bench.one).at <= 3 * settings.probe_interval
+    bench.monitor.configure(renewed, at(0), 0.0, 530)
+    assert 2 * settings.probe_interval < bench.edge(bench.one).at <= 4 * settings.probe_interval
 
 
 def test_a_failure_detector_is_given_each_outcome_with_its_time() -> None:

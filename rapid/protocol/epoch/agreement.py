@@ -137,6 +137,7 @@ class Agreement:
     def receive(self, batch: GossipBatch, now: float) -> bool:
         """Merge a peer's proposals and statements; return whether another coordinator has begun a round."""
         source, conflicts, began = batch.sender, self.instance.conflicts, False
+        count = self._gossip.count
         for cut in batch.proposals:
             self._store_proposal(cut, source, now)
         for prepare in batch.prepares:
@@ -155,6 +156,9 @@ class Agreement:
             valid = self._are_voters(vote.voters) and (vote.rank == FAST or self._is_plausible(vote.rank))
             if valid and (new := self.instance.add_vote(vote)):
                 self._gossip.append(Vote(vote.rank, vote.digest, new), source, now)
+        if self._gossip.count > count and not self._are_few and self._lag.at(now):
+            # the present round is slow but advancing, and another would void its work
+            self._round_at = max(self._round_at, now + self._next_round_delay(now))
         if self.instance.conflicts > conflicts:
             self._stats["rejected:conflicting_vote"] += self.instance.conflicts - conflicts
         return began
@@ -265,7 +269,9 @@ class Agreement:
         settings = self._settings
         timeout, stagger = settings.fast_round_timeout, settings.coordinator_stagger
         if self._gossip.divert is not None:  # missing votes are flooded first
-            timeout += DIVERSION_TIMEOUT * settings.fast_round_timeout + self._gossip.lag_delay(now)
+            timeout += DIVERSION_TIMEOUT * settings.fast_round_timeout
+        if not self._are_few:
+            timeout *= self._lag.patience(now)
         wait = later * stagger + int(later) * PAUSE_PER_LAG * self._lag.at(now)
         return growth * (timeout + wait)
 

@@ -18,8 +18,6 @@ from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, Go
 
 PROPOSAL_FANOUT = 3
 """The number of subjects to which a member passes a proposal. It only has to reach a fast quorum."""
-LAG_DELAYS = 3
-"""How many delays of a busy member prolong a timeout. A flood would multiply the load of a busy cluster."""
 
 
 class Convergecast:
@@ -54,7 +52,8 @@ class Convergecast:
         """How many entries the parent has."""
         self._last = -inf
         self._send_at = inf
-        self._ends_at = inf
+        self._began = self._ends_at = inf
+        self._timeout = DIVERSION_TIMEOUT * context.settings.fast_round_timeout
         self._proposal: tuple[Cut, Endpoint | None] | None = None
         """The first proposal and its source, until it is passed on."""
         self._proposed: set[Endpoint] | None = None
@@ -107,6 +106,8 @@ class Convergecast:
         if now < self.due:
             return
         if now >= self._ends_at:
+            self._ends_at = self._deadline(now)  # the lag may have grown
+        if now >= self._ends_at:
             self.end(now)
             return
         reported = set(self._detector.reported)
@@ -128,10 +129,11 @@ class Convergecast:
             self._proposed.update(member.endpoint for member in (*entry.joined, *entry.updated))
             self._sent = sum(map(self._is_needed, self._entries[: self._sent]))
             self._entries = list(filter(self._is_needed, self._entries))
-            self._ends_at, self.due = self._deadline(now), now
+            self._began = self.due = now
             if (lease := self._context.lease).is_needed(now):  # none is granted until the decision
                 allowed = hold_up(lease.duration, self._configuration.voter_count)
-                self._ends_at = min(self._ends_at, now + allowed + self._gossip.lag_delay(now))
+                self._timeout = min(self._timeout, allowed)
+            self._ends_at = self._deadline(now)
         elif isinstance(entry, Alert) or (isinstance(entry, Vote) and entry.rank == FAST):
             if isinstance(entry, Alert):
                 self._subjects.add(entry.subject.endpoint)
@@ -142,6 +144,7 @@ class Convergecast:
                     self._send_at, max(now, self._last + pause) if source is None else now + pause
                 )
             if self._ends_at == inf:
+                self._began = now
                 self._ends_at = self._deadline(now)
             self.due = min(self.due, self._send_at, self._ends_at)
         else:
@@ -152,8 +155,8 @@ class Convergecast:
         return isinstance(entry, Vote) or entry.subject.endpoint not in (self._proposed or ())
 
     def _deadline(self, now: float) -> float:
-        timeout = DIVERSION_TIMEOUT * self._context.settings.fast_round_timeout
-        return now + timeout + LAG_DELAYS * self._gossip.lag_delay(now)
+        """Return when to flood. That multiplies the load, so a busy member waits much longer."""
+        return self._began + self._timeout * self._context.lag.patience(now) + self._gossip.lag_delay(now)
 
     def _pass_on(self, cut: Cut, source: Endpoint | None, healthy: list[Endpoint]) -> None:
         """Send a proposal with its alerts. Other alerts stay behind, because they could block its voters."""

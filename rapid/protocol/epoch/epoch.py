@@ -101,7 +101,7 @@ class Epoch:
         """Whether all members object to reports, so that they propose alike."""
         measure_noise = context.links.measure_noise if self._all_object else None
         self._reinforcement = Reinforcement(
-            self.detector, settings.reinforcement_timeout, context.stats, measure_noise
+            self.detector, settings.reinforcement_timeout, context.stats, measure_noise, context.lag.patience
         )
         self._proposer = proposer = Proposer(
             context, configuration, self.detector, self.gossip, self.agreement, self._convergecast, now

@@ -32,7 +32,7 @@ FAILURE_BATCH_DELAY = 2
 FAILURE_MIN_GAP = 4
 """The shortest pause between two batches with failure reports, in intervals."""
 MAX_LAG_DELAY = 2.0
-"""The longest wait because of lag, in seconds."""
+"""The longest wait because of lag, in seconds at the default probe interval."""
 DIVERSION_TIMEOUT = 2
 """How long entries may be diverted before and after a proposal, as a multiple of ``fast_round_timeout``."""
 COMPACTION = 64
@@ -152,7 +152,9 @@ class Gossip:
 
     def lag_delay(self, now: float) -> float:
         """Return how long a busy member delays its alerts, in seconds."""
-        return min(PAUSE_PER_LAG * self._lag.at(now), MAX_LAG_DELAY)
+        return (
+            min(PAUSE_PER_LAG * self._lag.expected(now), MAX_LAG_DELAY * self._lag.scale) + self._lag.queueing
+        )
 
     def avoid(self, neighbour: Endpoint) -> None:
         """Replace a neighbour that does not answer by the next one, which receives the whole log."""

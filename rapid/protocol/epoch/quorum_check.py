@@ -7,6 +7,7 @@ from math import inf
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.detection.cut_detector import CutDetector
+from rapid.detection.timer_lag import PAUSE_PER_LAG
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, NodeId
@@ -202,6 +203,9 @@ class QuorumCheck:
         # a majority can only be counted among all voters
         asks_all = self.lost and self._proposed_at == inf
         drawn = self._sync.draw(() if asks_all else detector.failing, now, self._lag.at(now), lost=self.lost)
+        self._sync.due += min(
+            PAUSE_PER_LAG * self._lag.queueing, self._timeout
+        )  # each needs a new connection
         if drawn is not None:
             self.silent.setdefault(drawn, now)
         self._reschedule()
@@ -253,6 +257,8 @@ class QuorumCheck:
 
     def _is_slow(self, now: float, expires: float) -> bool:
         """Return whether a timeout has passed only because this member or the voters are busy."""
+        if self._lag.queueing:
+            return True
         if now < expires:
             return self._sync.silence and self._lag.at(now) >= OVERLOADED * self._probe_timeout
         mine, cut = self._configuration, self._proposal

@@ -43,7 +43,7 @@ class Reinforcement:
     ``due`` is the next time to :meth:`wake`.
 
     ``measure_noise`` is :meth:`LinkQuality.measure_noise`. With None, as among members of older releases,
-    every subject expires at its second review.
+    every subject expires at its second review. ``patience`` is :meth:`TimerLag.patience`.
     """
 
     def __init__(
@@ -52,16 +52,18 @@ class Reinforcement:
         timeout: float,
         stats: Counter[str],
         measure_noise: Callable[[float, Endpoint, float], float] | None = None,
+        patience: Callable[[float], float] = lambda now: 1.0,
     ) -> None:
         self._detector = detector
-        self._timeout = timeout
+        self._timeout = self._usual_timeout = timeout
+        self._patience = patience
         self._stats = stats
         self._measure_noise = measure_noise
         self._watches: dict[Process, _Watch] = {}
         """The subjects in the order of their next review. Some may no longer be unstable."""
         self._not_before = -inf
-        self._refusals_at = inf
-        """When to expire the members that refuse connections."""
+        self._refused_at = inf
+        """When the last report of a refused connection arrived, until such members have expired."""
         self.due = inf
 
     def inherit(self, previous: Reinforcement, not_before: float) -> None:
@@ -88,12 +90,13 @@ class Reinforcement:
             else:
                 self._watches.pop(process, None)
                 self._watches[process] = _Watch(now)
+                self._timeout = self._usual_timeout * self._patience(now)
                 self._reschedule()
 
     def on_refusal(self, now: float) -> None:
         """Handle a report of a refused connection. Further ones prolong the wait, as they may be related."""
         if self._measure_noise is not None:
-            self._refusals_at = now + REFUSAL_WAIT * self._timeout
+            self._refused_at = now
             self._reschedule()
 
     def wake(self, now: float) -> list[SubjectReports]:
@@ -105,7 +108,8 @@ class Reinforcement:
         """
         watches, detector = self._watches, self._detector
         asked = []
-        if now >= self._refusals_at:
+        self._timeout = self._usual_timeout * self._patience(now)
+        if now >= self._refused_at + REFUSAL_WAIT * self._timeout:
             self._expire_refusing(now)
         for process in list(takewhile(lambda one: watches[one].since + self._timeout <= now, watches)):
             watch = watches.pop(process)
@@ -126,7 +130,7 @@ class Reinforcement:
         return asked
 
     def _expire_refusing(self, now: float) -> None:
-        self._refusals_at = inf
+        self._refused_at = inf
         assert self._measure_noise is not None, "older releases wait for all reviews"
         for reports in self._detector.refusing:
             if self._measure_noise(now, reports.subject.endpoint, -inf):
@@ -151,4 +155,4 @@ class Reinforcement:
     def _reschedule(self) -> None:
         first = next(iter(self._watches.values()), None)
         review_at = inf if first is None else max(first.since + self._timeout, self._not_before)
-        self.due = min(review_at, self._refusals_at)
+        self.due = min(review_at, self._refused_at + REFUSAL_WAIT * self._timeout)

@@ -53,7 +53,7 @@ class Processors:
     """Whether a timer runs before the messages that wait for its member. It does so in a real member, whose
     messages queue inside gRPC. Its timers then reveal little of an overload."""
     connections: int | None = None
-    """How many new connections may wait for one member. It closes further ones at once. None means no limit."""
+    """How many new connections may wait for one member. It closes further ones. None means no limit."""
 
     def __post_init__(self) -> None:
         for field in fields(self):
@@ -163,7 +163,9 @@ class Machines:
     def wake(self, process: Process, handler: Callable[..., None], *args: object) -> None:
         """Call the handler of a timer when the process has a core."""
         load = self._load(process)
-        (load.inputs.appendleft if self.processors.prompt_timers else load.inputs.append)((0.0, handler, args))
+        (load.inputs.appendleft if self.processors.prompt_timers else load.inputs.append)(
+            (0.0, handler, args)
+        )
         self._queue(load)
 
     def carry_out(

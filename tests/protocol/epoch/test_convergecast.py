@@ -194,9 +194,20 @@ def test_a_proposal_spreads_with_its_own_alerts_and_the_rest_goes_to_the_parent(
 
 def test_a_busy_member_gathers_and_waits_longer():
     member = Proband()
+    member.context.lag.is_large = True
     member.context.lag.on_called(0.9, 1.0)
     member.receive(1.0, alerts=(down(member.others[0]),))
-    assert [at for at, _, _ in member.run(6.0)][:2] == [1.105, 5.4]
+    assert [at for at, _, _ in member.run(8.0)][:2] == pytest.approx([1.105, 7.467], abs=0.001)
+
+
+def test_queues_that_build_up_during_the_wait_postpone_the_flood():
+    member = Proband()
+    member.context.lag.is_large = True
+    member.receive(1.0, alerts=(down(member.others[0]),))
+    member.run(2.0)
+    member.context.lag.measure_queueing([1.0], 2.0)
+    assert member.run(27.9) == []
+    assert member.run(28.1)
 
 
 @pytest.mark.parametrize(("proposed", "flooded"), [(None, 3.0), (2.5, 4.5)])

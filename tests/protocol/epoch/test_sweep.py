@@ -27,7 +27,7 @@ def test_busy_members_of_a_large_cluster_do_not_probe_all_others_when_a_failure_
     world.start()
     world.expect_agreement(30.0)
     world.slow(members, 0.2)
-    world.crash(members[-6:])
+    world.crash(members[-30:])
     at_once: Counter[tuple[Endpoint, float]] = Counter()
 
     def count(sender: Endpoint, message: Message) -> None:

@@ -1,0 +1,48 @@
+"""A cluster with too little CPU time becomes slow, but keeps its quorum and its healthy members."""
+
+import pytest
+
+from rapid.protocol.outputs import QuorumLost
+from rapid.simulation import Processors, World
+
+
+def starved(size, voters, load, connections=None):
+    """A world in which probing every subject in every interval would take ``load`` times the CPU time."""
+    cost = load * 2 / (size * 40)
+    costs = {"received": cost, "sent": cost, "view": 3 * cost}
+    costs |= dict.fromkeys(("connected", "accepted", "failed"), 10 * cost)
+    world = World(0, processors=Processors(**costs, cores=2, prompt_timers=True, connections=connections))
+    members = list(world.add_members(voters))
+    if voters < size:
+        members += world.add_members(size - voters, votes=False)
+    world.start(members[0])
+    world.expect_agreement(10)
+    world.start()
+    return world, members
+
+
+@pytest.mark.parametrize("silent", [False, True], ids=["killed", "frozen"])
+@pytest.mark.parametrize("voters", [100, 5])
+def test_a_tenth_goes_in_one_view_while_the_first_connections_open(voters, silent):
+    world, members = starved(100, voters, load=2)
+    world.expect_agreement(30)
+    world.run(3)
+    views = len(world.live[0].views)
+    world.crash(members[-10:], silent=silent)
+    world.expect_agreement(60)
+    assert len(world.live[0].views) == views + 1
+    assert not [
+        event for process in world.live for _, event in process.events if isinstance(event, QuorumLost)
+    ]
+
+
+def test_a_seed_at_its_limit_of_connections_admits_all_and_says_why_they_wait():
+    world, _ = starved(100, 100, load=1, connections=30)
+
+    def is_told():
+        return any("are waiting to join" in (process.node.join_problem or "") for process in world.live)
+
+    assert world.run_until(is_told, 10)
+    world.expect_agreement(60)
+    assert len(world.live) == 100
+    assert world._executor._counts["connections_turned_away"]
