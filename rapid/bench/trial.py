@@ -138,7 +138,9 @@ class Trial:
         """Wait until another process may start."""
         starting = [agent for agent in self.members if not agent.is_ready]
         while len(starting) >= self.deployment.at_once:
-            await self.until(lambda agent: agent.is_ready, starting[:1], "not ready")
+            await self.deployment.fleet.until_each(
+                lambda one: one.is_ready, starting[:1], self.limit, "not ready"
+            )
             starting = [agent for agent in starting if not agent.is_ready]
 
     async def _join(self, joiners: Sequence[AgentProcess]) -> None:
