@@ -237,6 +237,11 @@ class Node:
             settle(self._parts, now)
 
     @property
+    def patience(self) -> float:
+        """The factor by which this member prolongs its timeouts, because its large cluster is overloaded."""
+        return self._context.lag.patience(self._context.now)
+
+    @property
     def witness_lag(self) -> float:
         """The longest lag of the witness' answers that was too long for its wait, in seconds; or 0."""
         witness = self._context.witness

@@ -282,7 +282,7 @@ class Driver:
         self._transport = transport
         failures = getattr(options.failure_detector, "failures", options.settings.detector_failures)
         transport.spares.tolerates_a_miss = failures != 1
-        transport.is_joiner = self._is_joiner
+        transport.is_joiner, transport.patience = self._is_joiner, self._patience
         try:
             me = await transport.bind(listen)
             if advertise == AUTO:
@@ -460,6 +460,9 @@ class Driver:
         self._check_directory()
         if self._checks is not None:
             self._checks.forget_removed(event.configuration)
+
+    def _patience(self) -> float:
+        return 1.0 if self._core is None else self._core.patience
 
     def _is_joiner(self, endpoint: Endpoint, probe: Probe) -> bool:
         member = None if self._installed is None else self._installed.member(endpoint)

@@ -14,6 +14,7 @@ CLOSED = (
     " process behind it"
 )
 CLOSED_UNEXPLAINED = f"{CLOSED}; or its TLS differs"
+REFUSED = "connection refused"
 
 _FAILED = "TLS handshake failed"
 _REJECTED = "it closed the connection during the TLS handshake"
@@ -51,6 +52,8 @@ async def explain_closure(addresses: Sequence[str], port: int, *, secure: bool, 
     try:
         async with asyncio.timeout(HELLO_TIMEOUT):
             answer = await _say_hello(addresses, port)
+    except ConnectionRefusedError:  # the process ended while the first connection was opening
+        return REFUSED
     except (OSError, ImportError):  # also a timeout, or a Python without ssl
         return CLOSED_UNEXPLAINED
     if answer not in _TLS_RECORDS:
@@ -73,14 +76,17 @@ async def _say_hello(addresses: Sequence[str], port: int) -> bytes:
         context.wrap_bio(ssl.MemoryBIO(), hello).do_handshake()
     except ssl.SSLWantReadError:
         message = hello.read()
+    refused = 0
     for address in addresses:
         try:
             reader, writer = await asyncio.open_connection(address, port)
             with closing(writer):
                 writer.write(message)
                 return await reader.readexactly(2)
-        except (ConnectionError, EOFError):
-            continue
+        except (ConnectionError, EOFError) as error:
+            refused += isinstance(error, ConnectionRefusedError)
+    if 0 < refused == len(addresses):
+        raise ConnectionRefusedError
     return b""
 
 

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import errno
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, Protocol
 
@@ -16,7 +16,7 @@ from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
 from rapid.transport.capacity import Openings
 from rapid.transport.grpc_options import channel_options, stretch
-from rapid.transport.handshake import is_tls_mismatch
+from rapid.transport.handshake import REFUSED, is_tls_mismatch
 from rapid.transport.resolver import Resolver, explained, is_address
 from rapid.transport.streams import ENDED, METHOD, SERVER_METADATA, Stream, StreamHost
 
@@ -38,6 +38,7 @@ class Dialler(StreamHost, Protocol):
 
     openings: Openings
     resolver: Resolver
+    patience: Callable[[], float]
 
     def dial(
         self, endpoint: Endpoint, addresses: Sequence[str], options: list[tuple[str, int]]
@@ -143,15 +144,30 @@ class OutboundStream(Stream):
         if self._failed_at is not None and (pause := self._failed_at + REOPEN - self._loop.time()) > 0:
             await asyncio.sleep(pause)
         self._addresses = addresses = await resolve(self._host.resolver, self.endpoint.host, timeout)
+        longest = stretch(CONNECT_TIMEOUT_BUSY, settings)
         if self._failed_at is not None and await self._host.listens(addresses, self.endpoint.port):
-            timeout = stretch(CONNECT_TIMEOUT_BUSY, settings)
-        self._channel = self._host.dial(self.endpoint, addresses, channel_options(settings, timeout))
+            timeout = longest
+        self._channel = self._host.dial(self.endpoint, addresses, channel_options(settings, longest))
         self._call = self._channel.stream_stream(METHOD)()
-        if not await await_greeting(self._call, timeout):
+        if not await self._await_greeting(timeout, longest):
             raise grpc.aio.UsageError("the stream did not open")
         self._open = True
         self._host.stream_opened(self.endpoint)
         self._reading = self._host.spawn(self._read())
+
+    async def _await_greeting(self, usual: float, longest: float) -> bool:
+        """Wait for the stream to open. An overloaded member waits longer, since a retry would add load."""
+        began = self._loop.time()
+
+        def set_deadline() -> None:
+            deadline.reschedule(began + usual * self._host.patience())
+
+        async with asyncio.timeout(None) as deadline:
+            timer = self._loop.call_later(usual, set_deadline)
+            try:
+                return bool(await await_greeting(self._call, longest))
+            finally:
+                timer.cancel()
 
     async def _read(self) -> None:
         try:
@@ -192,7 +208,7 @@ class OutboundStream(Stream):
         if code is grpc.StatusCode.UNAVAILABLE and not self._open:
             # a running process may also close the connection: when it has too many, or rejects the
             # certificate
-            refused = "refused" in text
+            refused = "refused" in text or problem == REFUSED
             if self._host.tls is not None and problem and is_tls_mismatch(problem):
                 self._host.stats["handshakes_failed"] += 1
             if "too many open files" in text:

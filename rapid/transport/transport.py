@@ -140,6 +140,8 @@ class Transport:
         self.status: StatusService = StatusService(stats)
         self.is_joiner: Callable[[Endpoint, Probe], bool] = lambda to, probe: False
         """Returns whether a probe is for a process outside the view. The driver sets it."""
+        self.patience: Callable[[], float] = lambda: 1.0
+        """Returns the factor by which overload prolongs the time to connect. The driver sets it."""
         self.spares: Spares = Spares(self, self.loop.time)
         self._aliases = Aliases(2 * settings.seed_probe_interval, stats)
         self._refusal = refusal
