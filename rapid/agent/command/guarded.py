@@ -53,7 +53,7 @@ class GuardedCommand:
         """Whether the guard ended the command, or did not start it, because the lease was about to end."""
         self.stopping = False
         """Whether the member has asked the command to end."""
-        self._lease = lease
+        self.lease = lease
         self._started = started
         self._pid: int | None = None
         self._unread = b""
@@ -74,8 +74,8 @@ class GuardedCommand:
         """Tell the guard when the lease ends."""
         if self.ended.is_set():
             return
-        kill_at = expires_at - KILL_BEFORE * self._lease
-        self._send(terminate_at=expires_at - TERMINATE_BEFORE * self._lease, kill_at=kill_at)
+        kill_at = expires_at - KILL_BEFORE * self.lease
+        self._send(terminate_at=expires_at - TERMINATE_BEFORE * self.lease, kill_at=kill_at)
         if self._backstop is not None:
             self._backstop.cancel()
         # the guard may be the one that is stopped

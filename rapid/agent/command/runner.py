@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from rapid.agent.command.guarded import TERMINATE_BEFORE, GuardedCommand
+from rapid.runtime.services import services_of
 from rapid.work.shards import shards
 from rapid.work.singleton import singleton
 
@@ -98,12 +99,13 @@ class CommandRunner:
             command.stop(number, relayed=True)
 
     async def _run(self, shard: Shard | None, token: FencingToken) -> None:
-        lease = self._cluster.lease
+        # during a rollout, members hold the shortest lease that any of them has set
+        lease, durations = self._cluster.lease, services_of(self._cluster).lease.durations
         while not self.finished.is_set():
-            if lease.remaining <= TERMINATE_BEFORE * self._cluster.settings.lease:
+            if lease.remaining <= TERMINATE_BEFORE * durations.held:
                 await lease.renewed()
                 continue
-            command = await self._run_once(shard, token, lease)
+            command = await self._run_once(shard, token, lease, lambda: durations.held)
             if command.stopping:
                 return
 
@@ -112,7 +114,9 @@ class CommandRunner:
             command.stop()
             await command.ended.wait()
 
-    async def _run_once(self, shard: Shard | None, token: FencingToken, lease: Lease) -> GuardedCommand:
+    async def _run_once(
+        self, shard: Shard | None, token: FencingToken, lease: Lease, duration: Callable[[], float]
+    ) -> GuardedCommand:
         label = self._name if shard is None else f"shard {shard} of {self._name}"
         environment = {**self._environment, "RAPID_TOKEN": str(token)}
         if shard is not None:
@@ -120,13 +124,13 @@ class CommandRunner:
         command = self._running[shard] = GuardedCommand(
             self._command,
             environment,
-            self._cluster.settings.lease,
+            duration(),
             self._grace,
             lambda pid: self._say(f"started {label} as process {pid} with token {token}"),
             self._ignored,
         )
         command.extend(lease.expires_at)
-        renewing = asyncio.create_task(_pass_on_renewals(lease, command))
+        renewing = asyncio.create_task(_pass_on_renewals(lease, duration, command))
         try:
             await command.ended.wait()
         finally:
@@ -169,7 +173,9 @@ def start_failure_status(number: int) -> int:
     return 127 if number == errno.ENOENT else 126
 
 
-async def _pass_on_renewals(lease: Lease, command: GuardedCommand) -> None:
+async def _pass_on_renewals(lease: Lease, duration: Callable[[], float], command: GuardedCommand) -> None:
     while True:
+        # a longer duration applies only once such a lease was granted
+        command.lease = min(duration(), max(command.lease, 2 * lease.remaining))
         command.extend(lease.expires_at)
         await lease.renewed()

@@ -176,3 +176,13 @@ def test_bad_arguments_are_refused_before_the_member_starts(arguments, status, m
     except SystemExit as exit:
         assert exit.code == status  # noqa: PT017 - argparse exits by itself
     assert message in capsys.readouterr().err
+
+
+@pytest.mark.failover
+async def test_commands_run_during_and_after_a_rollout_of_a_much_longer_lease(programs):
+    old = run(programs, SERVICE, "--shards", "16")
+    seed = await old.said(r"listening on (\S+)")
+    new = run(programs, SERVICE, "--shards", "16", "--seed", seed, "--set", "lease=30")
+    await until(lambda: alive(new) and len(alive(old, new)) == 16, programs.describe)
+    old.terminate()
+    await until(lambda: len(alive(new)) == 16, programs.describe)
