@@ -200,7 +200,7 @@ def _larger(setup: Setup, number: int) -> Batches:
 
 def _slowed(setup: Setup, number: int) -> Batches:
     here = replace(setup, inventory=None)  # it needs one machine
-    options = {"members-per-process": 50, "slow": 10, "kill": 10, "settle": 45, "limit": 400}
+    options = {"members-per-process": 50, "slow": 10, "kill": 10, "settle": 35, "limit": 400}
     if setup.scale.is_small:
         options = {"members-per-process": 4, "slow": 2, "kill": 1}
     # gossip may take the whole limit, so the other libraries run only once

@@ -198,7 +198,8 @@ class Monitor:
         rest = max(0, joined - BULK_JOIN) / BULK_JOIN_PER_INTERVAL * min(interval, BULK_JOIN_LONGEST_INTERVAL)
         if rest <= interval:
             return self._next_tick(now + rest)
-        return now + min(rest, BULK_JOIN_MAX_INTERVALS * interval) + self._share * min(rest, 2 * interval)
+        latest = now + min(rest, BULK_JOIN_MAX_INTERVALS * interval) + interval
+        return latest - self._share * min(rest, 2 * interval)
 
     def _defer_while_busy(self, now: float) -> float:
         """Defer the probes of reliable subjects anew, in proportion to the lag. Return for how long."""

@@ -437,7 +437,7 @@ def test_the_delay_after_a_bulk_join_grows_less_than_the_probe_interval() -> Non
     members = [m if m.endpoint != bench.one else restarted for m in bench.configuration.members]
     renewed = Configuration.of(bench.configuration.cluster_id, 2, members, settings.k)
     bench.monitor.configure(renewed, at(0), 0.0, 530)
-    assert 2 * settings.probe_interval < bench.edge(bench.one).at <= 4 * settings.probe_interval
+    assert 2 * settings.probe_interval < bench.edge(bench.one).at <= 3 * settings.probe_interval
 
 
 def test_a_failure_detector_is_given_each_outcome_with_its_time() -> None:

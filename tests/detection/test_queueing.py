@@ -104,4 +104,4 @@ def test_members_open_their_connections_in_turn_after_a_bulk_join():
         bench.monitor.configure(bench.configuration, at(0), 10.0, 1000)
         times.append(bench.monitor.due)
     assert len(set(times)) == 40
-    assert (min(times), max(times)) == pytest.approx((15, 17), abs=0.2)
+    assert (min(times), max(times)) == pytest.approx((14, 16), abs=0.2)
