@@ -94,12 +94,20 @@ async def python_socketio(url):
         is_talking = talking
         return connections
 
-    async with aiohttp.ClientSession() as session:
+    websockets = []
+
+    def remember(*args, **kwargs):
+        websockets.append(aiohttp.ClientWebSocketResponse(*args, **kwargs))
+        return websockets[-1]
+
+    async with aiohttp.ClientSession(ws_response_class=remember) as session:
         tasks = [asyncio.create_task(stay_connected(session)) for _ in range(CLIENTS)]
         yield look
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
+        # the client leaves some open when their server ends
+        await asyncio.gather(*(websocket.close() for websocket in websockets))
 
 
 def texts(connection):

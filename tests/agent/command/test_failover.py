@@ -140,9 +140,12 @@ async def test_celery_beat_sends_from_one_member_and_fails_over(programs, tmp_pa
     environment = {**os.environ, "PATH": path, "BROKER": f"redis+socket://{tmp_path}/redis.sock"}
     seeds = free_endpoints(3)
 
+    (tmp_path / "secret").write_text(os.urandom(32).hex())
+
     def start(number):
         line = (
             recipe("celery -A")
+            .replace("/etc/rapid/secret", str(tmp_path / "secret"))
             .replace("\\\n", " ")
             .replace("--listen 10.0.0.5:7400", f"--listen {seeds[number]}")
         )
