@@ -97,7 +97,7 @@ def _distributions(section: Section, what: str) -> Plot:
         panel.set_title(f"N = {nodes}")
         panel.set_ylim(0, 1.02)
         panel.legend(fontsize="small")
-    panels[0].set_ylabel("share of the processes")
+    panels[0].set_ylabel("share of the members")
     figure.supxlabel("seconds", fontsize="medium")
     sizes = ", ".join(map(str, real))
     caption = f"Distribution of the {what}; N = {sizes}; {section.number_of_runs()} of each."

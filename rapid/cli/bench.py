@@ -170,7 +170,7 @@ def _configure_run(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--limit",
-        type=duration,
+        type=_limit,
         metavar="SECONDS",
         help=f"give up on a step after this long ({LIMIT:g}, times the factor of --slow)",
     )
@@ -418,6 +418,12 @@ def _positive(text: str) -> int:
     if not (text.isascii() and text.isdigit() and int(text) > 0):
         raise argparse.ArgumentTypeError(f"{text!r}: expected a positive whole number")
     return int(text)
+
+
+def _limit(text: str) -> float:
+    if (seconds := duration(text)) < 0:
+        raise argparse.ArgumentTypeError(f"{text!r}: must not be negative")
+    return seconds
 
 
 def _factor(text: str) -> float:

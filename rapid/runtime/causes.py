@@ -46,6 +46,7 @@ def explain_join(reason: str, seed_errors: Sequence[str]) -> str:
     remedy = [f"give this process the cluster's {mismatch[1]}={mismatch[2]}"] if mismatch else []
     if "its probes went unanswered" in reason:
         remedy.append("check the advertised address, the firewalls and the MTU, since those probes are large")
+        remedy.append("an overloaded machine has the same effect")
     return "; ".join([reason, *remedy, *seed_errors])
 
 
@@ -53,7 +54,8 @@ def explain_lost_quorum(failed_voters: Mapping[Endpoint, str], voters: int) -> s
     """Return the likely cause of a lost quorum, given why connections to voters have failed."""
     if not failed_voters:
         return "too few voters answer in time; they are suspended, overloaded or cut off"
-    return f"{len(failed_voters)} of {voters} voters cannot be reached: {list_failures(failed_voters)}"
+    known = f"{len(failed_voters)} of {voters} voters cannot be reached: {list_failures(failed_voters)}"
+    return known if 2 * len(failed_voters) >= voters else f"{known}; others do not answer in time"
 
 
 def explain_eviction(
