@@ -374,11 +374,11 @@ class Monitor:
     def _estimate_queue(self, edge: Edge, now: float) -> float:
         """Return what a missed probe suggests about queues, before its answer can tell.
 
-        The first miss of a busy member, or on a new connection, counts as a late answer. Each further miss
-        shrinks the estimate, so that a real outage is still noticed.
+        The first miss of a busy member counts as a late answer; on a new connection, any lag is enough for
+        that. Each further miss shrinks the estimate, so that a real outage is still noticed.
         """
         is_new = edge.misses_allowed == INITIAL_MISSES_ALLOWED
-        if is_new or (edge.streak and self._skipped_probes(now)):
+        if (is_new and self._lag_at(now)) or (edge.streak and self._skipped_probes(now)):
             return now - edge.sent_at
         return edge.queued / 4
 

@@ -337,7 +337,7 @@ class Membership:
 
     # -- messages
 
-    def on_gossip(self, batch: GossipBatch, now: float, token: Hashable | None = None) -> None:
+    def on_gossip(self, batch: GossipBatch, now: float) -> None:
         """Merge gossip of this epoch; keep gossip of a later one, and catch up."""
         mine = self.configuration
         if self.is_moving_to(batch.cluster_id):
@@ -353,7 +353,8 @@ class Membership:
         else:
             self.epoch.receive(batch, now)
             if batch.complete:
-                self._context.outbox.answer(token, batch.sender, self.epoch.gossip.full_state(complete=False))
+                # not on the asker's connection, which would hide that this member cannot open any
+                self._context.outbox.send(batch.sender, self.epoch.gossip.full_state(complete=False))
 
     def on_decided(self, decided: Decided, now: float) -> None:
         """Adopt a decision of this epoch; catch up if its contents or earlier ones are missing."""

@@ -57,6 +57,7 @@ def test_probes_do_not_pile_up_behind_connections_that_are_opening():
     bench = Bench(60)
     for subject in bench.subjects.values():
         subject.rtt = 100
+    bench.lag.on_called(-0.03, 0)
     bench.run(7)
     assert len(bench.sent(bench.one)) == 2
 

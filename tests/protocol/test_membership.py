@@ -159,8 +159,8 @@ def test_an_observer_probes_a_joiner_that_only_others_have_reported() -> None:
 
 def test_a_full_state_is_answered_by_one_that_asks_for_no_answer() -> None:
     insider = Insider(view_of(3))
-    question = GossipBatch(at(1), HERE, 7, complete=True)
-    assert answers(insider, question, "its connection") == [GossipBatch(at(0), HERE, 7)]
+    insider.hears(GossipBatch(at(1), HERE, 7, complete=True))
+    assert insider.sent(GossipBatch) == [(at(1), GossipBatch(at(0), HERE, 7))]
 
 
 def test_gossip_of_a_joiner_is_rejected() -> None:

@@ -385,7 +385,7 @@ def late_leave_evicts_the_successor(plant: pytest.MonkeyPatch) -> None:
 def gossip_of_non_members_counts(plant: pytest.MonkeyPatch) -> None:
     real = Membership.on_gossip
 
-    def on_gossip(state: Membership, batch: GossipBatch, now: float, token=None) -> None:
+    def on_gossip(state: Membership, batch: GossipBatch, now: float) -> None:
         mine = state.configuration
         if batch.sender in mine or batch.version != mine.version:
             real(state, batch, now)

@@ -243,7 +243,7 @@ def on_restarted(parts: Parts, state: Membership, restarted: Restarted, token: T
 
 
 def on_gossip(parts: Parts, state: Membership, batch: GossipBatch, token: Token, now: float) -> None:
-    state.on_gossip(batch, now, token)
+    state.on_gossip(batch, now)
 
 
 def on_decided(parts: Parts, state: Membership, decided: Decided, token: Token, now: float) -> None:

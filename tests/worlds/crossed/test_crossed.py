@@ -16,7 +16,7 @@ from tests.worlds.__main__ import ROOT
 from tests.worlds.crossed.run import run_seed
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [*range(4), 305])  # in 305, a member can open no connections
 def test_a_crossed_world_keeps_all_promises(seed) -> None:
     outcome = run_seed(seed)
     hint = f"python -m tests.worlds --crossed --timeline --seeds {seed}"
