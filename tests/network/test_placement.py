@@ -1,5 +1,6 @@
 """The recipe of the placement page, as printed, on five hosts that share no folder."""
 
+import secrets
 import subprocess
 import sys
 import time
@@ -62,7 +63,8 @@ def test_the_recipe_has_at_most_twenty_lines():
 
 @pytest.mark.network
 @pytest.mark.timeout(300)
-def test_only_the_shards_of_a_killed_leader_move(rights, tmp_path):
+def test_only_the_shards_of_a_killed_leader_move(rights, tmp_path, monkeypatch):
+    monkeypatch.setenv("RAPID_SECRET", secrets.token_hex(32))
     with Network(MEMBERS) as network, ExitStack() as stack:
         shared = stack.enter_context((tmp_path / "output").open("a"))
         output = Output(stack.enter_context((tmp_path / "output").open()))
