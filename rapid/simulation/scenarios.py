@@ -43,7 +43,8 @@ def minority(n: int = 200, seed: int = 1, *, part: float = 0.1) -> World:
     """A minority is cut off. The majority removes it, and its members report the loss of the quorum.
 
     That takes at most the time of the failure detector, twice ``reinforcement_timeout``, an exchange with a
-    random member, and ``quorum_timeout``. Returns the world at the end, or raises
+    random member, and ``quorum_timeout``. A member whose random sample of voters happens to lie in the
+    minority needs a second ``quorum_timeout`` instead. Returns the world at the end, or raises
     :class:`~rapid.simulation.InvariantViolation`.
     """
     world = stable_cluster(n, seed, rejoin=False)
@@ -60,6 +61,8 @@ def minority(n: int = 200, seed: int = 1, *, part: float = 0.1) -> World:
         world.violated("liveness", f"the majority of {len(majority)} has not removed the minority")
     if wrong := reporting_quorum_loss(world, majority):
         world.violated("quorum loss", f"{wrong[0]} is in the majority and reports it")
+    second_sample = max(0.0, detection_time + settings.quorum_timeout - proposal_time)
+    world.run_until(lambda: len(reporting_quorum_loss(world, few)) == len(few), second_sample)
     if silent := set(few).difference(reporting_quorum_loss(world, few)):
         world.violated("quorum loss", f"{len(silent)} of {len(few)} cut off members did not report it")
     return world

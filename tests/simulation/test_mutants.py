@@ -163,6 +163,19 @@ def joiners_trickle_in() -> None:
     assert version(world) > before, "nobody was let in while others kept coming"
 
 
+def minority_proposes() -> None:
+    """After the repair, a classic round could pick any proposal of the minority."""
+    world = World(1)
+    members = world.add_members(12)
+    world.start()
+    world.expect_agreement(10.0)
+    cuts = []
+    world.watch(lambda _, message: cuts.extend(getattr(message, "proposals", ())))
+    world.partition([members[:5], members[5:]])
+    world.run(30.0)
+    assert max(len(cut.removed) for cut in cuts) == 5, "a proposal removes the majority"
+
+
 def many_come_and_go() -> None:
     world = stable_cluster(5, 1, Settings.lan(view_history=4))
     sizes = []
@@ -252,7 +265,6 @@ processes = agreement.test_a_decision_names_processes_not_addresses
 passed_on = agreement.test_alerts_are_passed_on_after_the_proposal
 next_epoch = agreement.test_gossip_of_the_next_epoch_counts_once_that_has_begun
 unawares = regressions.test_a_joiner_that_missed_its_own_admission_and_removal_takes_a_new_id
-all_lost = regressions.test_members_that_were_all_cut_off_for_a_while_stay
 alone_evicted = regressions.test_an_evicted_member_that_alone_knows_the_decision_passes_it_on
 alone_left = regressions.test_a_leaver_that_alone_knows_the_decision_stays_until_another_knows
 unstable = regressions.test_a_member_that_is_unstable_because_its_observers_crashed_is_removed_in_the_end
@@ -291,7 +303,7 @@ DIRECTED: list[tuple[Mutant, HealthCheckRequest, str]] = [
     (mutants.history_without_limit, many_come_and_go, "state grows"),
     (mutants.departed_are_remembered, many_come_and_go, "state grows"),
     (mutants.joiner_keeps_its_node_id, unawares, "I5.* removed node id"),
-    (mutants.cut_may_remove_a_majority, partial(all_lost, 12, 12.0), "all were removed|began afresh"),
+    (mutants.cut_may_remove_a_majority, minority_proposes, "removes the majority"),
     (mutants.evicted_process_does_not_reply, partial(alone_evicted, False), "it was not passed on"),
     (mutants.evicted_process_does_not_reply, partial(alone_evicted, True), "it was not passed on"),
     (mutants.leaver_ends_at_once, alone_left, "it was not passed on"),
