@@ -174,7 +174,9 @@ class Agreement:
         self._rounds += 1
         self._stats["classic_rounds"] += 1
         self._round_at = now + self._next_round_delay(now)
-        self.instance.coordinate(min(self.instance.highest_round + 1, ROUND_LIMIT - 1))
+        # this voter may have voted in a round whose prepare it has missed
+        highest = max(self.instance.highest_round, self.instance.promised.round)
+        self.instance.coordinate(min(highest + 1, ROUND_LIMIT - 1))
         self._broadcast_pending(now)
         return True
 

@@ -591,3 +591,12 @@ def test_a_voter_among_many_answers_the_coordinator_directly() -> None:
     voter.hears(7.0, prepares=(Prepare(SECOND),))
     assert [(to, len(batch.promises)) for to, batch in voter.sent] == [(voter.view.voters[1], 1)]
     assert voter.agreement.led == []
+
+
+def test_a_voter_that_missed_the_prepare_of_a_round_starts_a_higher_one() -> None:
+    voter = leasing(FEW, 3)
+    voter.hears(7.0, proposals=(JOIN,), accepts=(Accept(Rank(2, 4), JOIN.digest),))
+    voter.agreement.respond(7.0)
+    assert voter.agreement.wake(due := voter.agreement.due)
+    assert voter.agreement.instance.promised == Rank(3, 3)
+    assert voter.agreement.due > due
