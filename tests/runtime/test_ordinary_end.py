@@ -8,6 +8,7 @@ import signal
 import sys
 from collections.abc import AsyncIterator, Hashable, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -377,16 +378,16 @@ HASTY = Settings.local(
 
 
 @asynccontextmanager
-async def slow_founder(told: list[rapid.Change]) -> AsyncIterator[Cluster]:
-    async with Cluster(ANY, settings=SLOW) as cluster:
+async def slow_founder(told: list[rapid.Change], settings: Settings = SLOW) -> AsyncIterator[Cluster]:
+    async with Cluster(ANY, settings=settings) as cluster:
         cluster.subscribe(told.append)
         await until(lambda: told)
         yield cluster
 
 
-async def start_in_vain(seed: rapid.Endpoint) -> None:
+async def start_in_vain(seed: rapid.Endpoint, settings: Settings = HASTY) -> None:
     with pytest.raises(JoinError):
-        await Cluster(ANY, seeds=[seed], settings=HASTY).start()
+        await Cluster(ANY, seeds=[seed], settings=settings).start()
 
 
 def start_in_vain_blocking(seed: rapid.Endpoint) -> None:
@@ -397,13 +398,14 @@ def start_in_vain_blocking(seed: rapid.Endpoint) -> None:
 @pytest.mark.parametrize("joiners", [1, 6])
 async def test_a_start_whose_deadline_falls_into_its_admission_leaves_no_dead_member(joiners: int) -> None:
     told: list[rapid.Change] = []
-    async with slow_founder(told) as cluster:
-        # on a slow machine all may have given up before any was heard
-        while not gone(told):
-            await asyncio.gather(*(start_in_vain(cluster.endpoint) for _ in range(joiners)))
-            await until(lambda: cluster.view.size == 1)
-        await until(lambda: cluster.view.size == 1)
-        assert set(gone(told)) == {True}
+    wait = 0.5
+    while not gone(told):  # on a slow machine all may give up before any is heard, so each try is slower
+        slow = replace(SLOW, join_idle_window=wait, batch_idle_window=wait, batch_max_delay=2 * wait)
+        hasty, wait = replace(HASTY, join_timeout=0.4 * wait, join_attempt_timeout=6 * wait), 2 * wait
+        async with slow_founder(told, slow) as cluster:
+            await asyncio.gather(*(start_in_vain(cluster.endpoint, hasty) for _ in range(joiners)))
+            await until(lambda: cluster.view.size == 1 and (cluster.view.version == 1 or gone(told)))
+    assert set(gone(told)) == {True}
 
 
 async def test_a_blocking_start_whose_deadline_falls_into_its_admission_leaves_no_dead_member() -> None:
