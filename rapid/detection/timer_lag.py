@@ -48,7 +48,7 @@ class TimerLag:
     def on_called(self, due: float, now: float) -> None:
         """Record that a timer due at ``due`` fired at ``now``."""
         late = min(now - due, self._limit)
-        if late > ACCURACY and late >= self._of_timers(now):
+        if late > ACCURACY and late >= self.recent(now):
             self._worst = late
             self._at = now
 
@@ -61,7 +61,7 @@ class TimerLag:
 
     def at(self, now: float) -> float:
         """Return the lag at this time."""
-        lag = self._of_timers(now)
+        lag = self.recent(now)
         return min(self.queueing, self._limit) if self.queueing > lag else lag
 
     def patience(self, now: float) -> float:
@@ -79,7 +79,8 @@ class TimerLag:
         recalled: float = self._peak * 0.5 ** ((now - self._peak_at) / (QUEUEING_HALF_LIFE * self.scale))
         return recalled if recalled > ACCURACY else 0.0
 
-    def _of_timers(self, now: float) -> float:
+    def recent(self, now: float) -> float:
+        """Return the part of the lag that fades with time, without ``queueing``."""
         if not self._worst:
             return 0.0
         lag: float = self._worst * 0.5 ** ((now - self._at) / (HALF_LIFE * self.scale))

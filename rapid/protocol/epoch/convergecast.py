@@ -18,6 +18,9 @@ from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, Go
 
 PROPOSAL_FANOUT = 3
 """The number of subjects to which a member passes a proposal. It only has to reach a fast quorum."""
+GATHERING_PER_LAG = 0.5
+"""The part of its lag for which a busy member gathers more entries for its parent. These pauses add up along
+the tree. Queueing does not count: queues gather entries by themselves, and may have drained by now."""
 
 
 class Convergecast:
@@ -139,7 +142,8 @@ class Convergecast:
                 self._subjects.add(entry.subject.endpoint)
             if self._is_needed(entry):
                 self._entries.append(entry)
-                pause = GATHERING * self._context.settings.gossip_interval + self._context.lag.at(now)
+                pause = GATHERING * self._context.settings.gossip_interval
+                pause += GATHERING_PER_LAG * self._context.lag.recent(now)
                 self._send_at = min(
                     self._send_at, max(now, self._last + pause) if source is None else now + pause
                 )

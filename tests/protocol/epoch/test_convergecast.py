@@ -197,7 +197,15 @@ def test_a_busy_member_gathers_and_waits_longer():
     member.context.lag.is_large = True
     member.context.lag.on_called(0.9, 1.0)
     member.receive(1.0, alerts=(down(member.others[0]),))
-    assert [at for at, _, _ in member.run(8.0)][:2] == pytest.approx([1.105, 7.467], abs=0.001)
+    assert [at for at, _, _ in member.run(8.0)][:2] == pytest.approx([1.055, 7.467], abs=0.001)
+
+
+def test_queues_that_were_measured_earlier_do_not_hold_up_each_hop():
+    member = Proband()
+    member.context.lag.is_large = True
+    member.context.lag.measure_queueing([1.0], 0.0)
+    member.receive(3.0, alerts=(down(member.others[0]),))
+    assert [(at, to) for at, to, _ in member.run(3.1)] == [(3.005, member.parent)]
 
 
 def test_queues_that_build_up_during_the_wait_postpone_the_flood():
