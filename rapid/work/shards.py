@@ -46,7 +46,8 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             ``{"orders-1": "10.0.0.5:7400"}``. All members must get the same answer for the same view. Until
             the answer comes, each member keeps its shards for as long as its lease lasts.
         run: ``async def run(shard, token)`` does the work of a shard. The token is that of the newest view at
-            the call. If ``run`` returns, it is not called again until the shard has left and returned.
+            the call. If ``run`` returns, it is called again only after the member has lost and regained
+            either the shard or the quorum.
         name: Identifies the context in the cluster. Contexts with different names are independent.
         ring: Returns the ring of a view, such as ``lambda view: view.ring(role="worker")``.
         even: Whether the members' numbers of shards differ by at most one. Weights are ignored then, and a

@@ -60,9 +60,9 @@ async def claim(stack: AsyncExitStack, cluster: rapid.Cluster, name: str, marks:
     raise SettingsError(
         "cluster_name",
         f"another application runs the shards {name!r} in the directory {setup.directory}, and would serve"
-        f" this one's requests: it has {rivals[0]!r:.200}, and this one {marks!r:.200}; give each its own"
-        " cluster_name, or, if this is a new version of that application, pass application='NAME' to"
-        " ShardMiddleware",
+        f" this one's requests: its name or routes are {rivals[0]!r:.200}, and this one's are"
+        f" {marks!r:.200}; give each its own cluster_name, or, if this is a new version of that application,"
+        " pass application='NAME' to ShardMiddleware",
     )
 
 
