@@ -4,6 +4,7 @@ import pytest
 
 from rapid.detection.timer_lag import TimerLag
 from rapid.overlay.configuration import Configuration
+from rapid.settings import Settings
 
 from .monitor_harness import LAN, Bench, at, member
 
@@ -106,3 +107,52 @@ def test_members_open_their_connections_in_turn_after_a_bulk_join():
         times.append(bench.monitor.due)
     assert len(set(times)) == 40
     assert (min(times), max(times)) == pytest.approx((14, 16), abs=0.2)
+
+
+@pytest.mark.parametrize(("rtt", "copies"), [(0.001, 2), (0.8, 1)])
+def test_an_unanswered_probe_is_resent_only_without_queues(rtt, copies):
+    bench = delayed(rtt)
+    bench.run(30)
+    bench.subjects[bench.one].silent_from = began = bench.now
+    bench.until(lambda: not bench.edge(bench.one).streak)
+    assert len([when for when in bench.sent(bench.one, began) if when < bench.now - 0.02]) == copies
+
+
+def test_the_limits_of_the_pause_follow_the_probe_interval():
+    bench = Bench(60, settings=Settings.lan(probe_interval=2.0, probe_timeout=1.2))
+    for subject in bench.subjects.values():
+        subject.rtt = 28.6
+    bench.run(400)
+    *_, before, last = bench.sent(bench.one)
+    assert (bench.lag.queueing, last - before) == pytest.approx((24, 32))
+
+
+def test_an_answer_to_a_forgotten_probe_is_as_late_as_the_oldest_known_one():
+    bench = Bench(60)
+    for subject in bench.subjects.values():
+        subject.silent_from = 0
+    bench.run(8)
+    edge = bench.edge(bench.one)
+    oldest = min(edge.unanswered.values())
+    assert 1 not in edge.unanswered
+    bench.monitor.on_answered(bench.one, edge.subject.node_id, 0, bench.now)  # not a probe of the monitor
+    assert edge.queued == 0
+    bench.monitor.on_answered(bench.one, edge.subject.node_id, 1, bench.now)
+    assert edge.queued == pytest.approx(bench.now - oldest - 0.3)
+
+
+def test_refused_connections_are_no_sign_of_queues():
+    bench = delayed(2.3)
+    bench.run(30)
+    for subject in bench.subjects.values():
+        subject.refuses_from = bench.now
+    bench.until(lambda: not any(edge.streak for edge in bench.monitor.edges.values()))
+    assert bench.lag.queueing == 0
+
+
+def test_a_process_outside_a_cluster_sees_no_queues():
+    bench, new = delayed(2.3), TimerLag(0.6)
+    bench.run(30)
+    bench.monitor.stop()
+    new.measure_queueing([1.0], 0)
+    assert (bench.lag.queueing, new.queueing, new.is_large, TimerLag(0.6).expected(0)) == (0, 0, False, 0)

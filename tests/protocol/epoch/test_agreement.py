@@ -600,3 +600,27 @@ def test_a_voter_that_missed_the_prepare_of_a_round_starts_a_higher_one() -> Non
     assert voter.agreement.wake(due := voter.agreement.due)
     assert voter.agreement.instance.promised == Rank(3, 3)
     assert voter.agreement.due > due
+
+
+# -- overload
+
+
+def overloaded(size):
+    voter = Voter(size)
+    voter.context.lag.is_large = True
+    voter.context.lag.measure_queueing([1.0], 0.0)
+    voter.agreement.propose(JOIN, 0.0)
+    return voter
+
+
+@pytest.mark.parametrize(("size", "factor"), [(5, 1), (60, 12)])
+def test_many_voters_behind_queues_give_the_fast_round_more_time(size, factor):
+    assert 0 <= overloaded(size).agreement.due - factor * TIMEOUT <= STAGGER
+
+
+@pytest.mark.parametrize(("size", "voted", "waits"), [(60, 1, True), (60, 0, False), (5, 1, False)])
+def test_a_new_vote_postpones_the_next_round_of_many_busy_voters(size, voted, waits):
+    voter = overloaded(size)
+    due = voter.agreement.due
+    voter.hears(0.9, votes=(Vote(FAST, JOIN.digest, bits(voted)),))
+    assert (voter.agreement.due > due) == waits

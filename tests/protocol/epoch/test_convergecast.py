@@ -208,6 +208,16 @@ def test_queues_that_were_measured_earlier_do_not_hold_up_each_hop():
     assert [(at, to) for at, to, _ in member.run(3.1)] == [(3.005, member.parent)]
 
 
+@pytest.mark.parametrize(("queueing", "expired"), [(0.0, 1), (1.0, 0)])
+def test_an_unstable_subject_gets_more_time_while_its_reports_may_be_queued(queueing, expired):
+    root = Proband(ROOT)
+    root.context.lag.is_large = True
+    root.context.lag.measure_queueing([queueing], 0.0)
+    root.receive(1.0, alerts=(down(root.others[0], 0b11111),))
+    root.run(20.0)
+    assert root.context.stats["unstable_subjects_expired"] == expired
+
+
 def test_queues_that_build_up_during_the_wait_postpone_the_flood():
     member = Proband()
     member.context.lag.is_large = True

@@ -558,3 +558,11 @@ def test_a_busy_member_delays_a_flush_unless_it_is_urgent(options, waits, monkey
     log.gossip.flush(1.0, **options)
     assert log.gossip.due == 1.0 + waits * log.gossip.lag_delay(1.0)
     assert log.gossip.lag_delay(1.0) > 0
+
+
+def test_the_delay_behind_queues_grows_with_them_and_with_slow_timers():
+    lag = TimerLag(6.0, 10.0)
+    lag.is_large = True
+    lag.measure_queueing([7.0], 0.0)
+    gossip = Gossip(Endpoint("m", 1), ClusterId(bytes(16)), 1, [], 0.2, lag, lambda to, batch: None)
+    assert gossip.lag_delay(0.0) == 20 + 7

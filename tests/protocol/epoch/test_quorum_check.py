@@ -445,3 +445,17 @@ def test_the_subjects_stand_for_the_majority_only_while_few_members_fail(removed
     checked = Checked(60)
     gone = [Removal(one.endpoint, one.node_id) for one in map(checked.view.member, checked.others[:removed])]
     assert (timeouts_until_lost(checked, Cut.of(gone), checked.view.subjects(at(0))) > 1) is waits
+
+
+def test_behind_queues_a_member_asks_rarely_and_keeps_the_quorum_until_they_drain():
+    checked = Checked(60)
+    checked.lag.is_large = True
+    checked.lag.measure_queueing([1.0], 0.0)
+    checked.check.doubt(0.0)
+    checked.run(4 * TIMEOUT)
+    (first, _), (second, _), *_ = checked.exchanged
+    assert second - first > 8
+    assert not checked.check.lost
+    checked.lag.measure_queueing([0.0], 4 * TIMEOUT)
+    checked.run(6 * TIMEOUT)
+    assert checked.check.lost

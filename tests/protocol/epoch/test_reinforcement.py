@@ -231,6 +231,7 @@ def test_in_noise_members_that_refuse_connections_expire_soon_after_the_last_ref
         watched.reinforcement.on_refusal(now)
     due = watched.reinforcement.due
     assert due == 1.25 + REFUSAL_WAIT * TIMEOUT
+    watched.wake(due - 0.01)
     watched.wake(due)
     assert asked == [(due, at(1), -inf), (due, at(2), -inf)]
     assert (watched.stats["unstable_subjects_expired"], len(watched.detector.unstable)) == (
@@ -253,3 +254,15 @@ def test_a_review_asks_for_the_noise_since_the_subject_became_unstable() -> None
     watched.wake(1.0 + TIMEOUT)
     assert asked == [(1.0 + TIMEOUT, at(1), 1.0)]
     assert watched.reinforcement.unstable_since((at(1), watched.view.member(at(1)).node_id)) == 1.0
+
+
+def test_a_review_waits_for_the_overload_of_the_moment():
+    watched = Watched()
+    watched.reinforcement = Reinforcement(
+        watched.detector, TIMEOUT, watched.stats, patience=lambda now: 2 if now < TIMEOUT else 4
+    )
+    watched.report(1, ALL >> 5, Status.UP)
+    watched.reinforcement.watch(0.0)
+    assert watched.reinforcement.due == 2 * TIMEOUT
+    assert watched.wake(2 * TIMEOUT) == []
+    assert watched.wake(4 * TIMEOUT) == [named(1)]

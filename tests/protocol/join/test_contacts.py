@@ -182,6 +182,8 @@ def test_a_joiner_says_why_its_cluster_did_not_admit_it() -> None:
         f"cluster {HERE} has not admitted this process yet: an earlier process at {at(0)} is still a "
         f"member ({at(1)}: its quorum is lost)"
     )
+    answer.crowd = 345
+    assert f"{at(1)}: 345 " in not_admitted(answer, at(0))
 
 
 # -- rounds, and their time
