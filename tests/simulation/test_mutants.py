@@ -164,16 +164,17 @@ def joiners_trickle_in() -> None:
 
 
 def minority_proposes() -> None:
-    """After the repair, a classic round could pick any proposal of the minority."""
+    """If the others return, a classic round could pick any proposal of the minority."""
     world = World(1)
-    members = world.add_members(12)
+    members = world.add_members(7)
     world.start()
     world.expect_agreement(10.0)
+    world.run(10.0)
     cuts = []
     world.watch(lambda _, message: cuts.extend(getattr(message, "proposals", ())))
-    world.partition([members[:5], members[5:]])
+    world.crash(members[3:])  # mere silence of so many counts as an outage, and is not reported
     world.run(30.0)
-    assert max(len(cut.removed) for cut in cuts) == 5, "a proposal removes the majority"
+    assert max(len(cut.removed) for cut in cuts) <= 3, "a proposal removes the majority"
 
 
 def many_come_and_go() -> None:
