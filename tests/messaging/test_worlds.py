@@ -184,7 +184,7 @@ def hide(words):
         (hide("did not arrive"), FAULTS),
         (hide("too slow"), FAULTS),
         (hide("is silent"), ["long_cut"]),
-        (hide("farewell"), ["cut_and_leave"]),
+        (hide("has left"), ["cut_and_leave"]),
     ],
 )
 def test_a_planted_bug_is_found(plant, faults, monkeypatch):
