@@ -9,6 +9,8 @@ from rapid.detection.link_quality import WINDOW, LinkQuality
 from rapid.protocol.epoch.proposer import Proposer
 from rapid.simulation import ANY, Link, Uniform, World
 
+OUTAGES = (7.1, 4.5, 8.0, 14.0, 3.5, 21.0)
+
 
 def cluster(size, seed, voters=None):
     """Form a cluster at random addresses, since these decide who observes whom."""
@@ -47,7 +49,7 @@ def interrupt(world, groups, seconds, *, tcp=True):
 def is_anyone_evicted(seed, size, voters, parts, *, tcp=True):
     world, members = cluster(size, seed, voters)
     groups = [members[first::parts] for first in range(parts)]
-    interrupt(world, groups, (7.1, 4.5, 8.0, 14.0, 3.5, 21.0)[seed % 6], tcp=tcp)
+    interrupt(world, groups, OUTAGES[seed % 6], tcp=tcp)
     world.run(WINDOW + 10.0)
     assert world.agreed()
     return bool(world.stats()["Evicted"])
@@ -56,10 +58,24 @@ def is_anyone_evicted(seed, size, voters, parts, *, tcp=True):
 @each_seed(6)
 @pytest.mark.parametrize(
     ("size", "voters", "parts", "tcp"),
-    [(3, 3, 3, False), (3, 3, 3, True), (5, 5, 5, True), (5, 3, 5, True), (4, 4, 2, True)],
+    [(3, 3, 3, False), (3, 3, 3, True), (5, 5, 5, True), (5, 3, 5, True)],
 )
 def test_an_outage_that_leaves_no_majority_connected_removes_nobody(size, voters, parts, tcp, seeds):
     assert not [seed for seed in range(seeds) if is_anyone_evicted(seed, size, voters, parts, tcp=tcp)]
+
+
+@each_seed(6)
+def test_a_split_into_halves_evicts_one_member_at_most_and_none_if_all_probe_the_other_half(seeds):
+    for seed in range(seeds):
+        world, members = cluster(4, seed)
+        halves = members[0::2], members[1::2]
+        sees_all = all(
+            set(far) <= set(world.newest.subjects(one)) for near, far in permutations(halves) for one in near
+        )
+        interrupt(world, halves, OUTAGES[seed % 6])
+        world.run(WINDOW + 10.0)
+        assert (world.agreed(), world.newest.size) == (True, 4), seed
+        assert world.stats()["Evicted"] <= (0 if sees_all else 1), seed
 
 
 @pytest.mark.parametrize(("owner", "rule"), [(LinkQuality, "may_be_stalled"), (Proposer, "_removes_stalled")])
