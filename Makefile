@@ -13,7 +13,7 @@ OPTIONS ?=
 INVENTORY ?=
 PARTS ?=
 # seconds for the long checks: first the tests marked so, then random worlds for what is left
-BUDGET ?= 3600
+BUDGET ?= 7200
 SEEDS ?= 0-999999
 # for the targets worlds-...: how many random worlds, and the seed of the first
 WORLDS ?= 1000
@@ -152,10 +152,10 @@ clean:
 
 ##@ Long checks
 
-## the long cases of the tests, then random worlds; BUDGET=3600 seconds of them
+## the long cases of the tests, then random worlds; BUDGET=7200 seconds of them
 verify: $(VENV)/.installed-dev
 	began=$$(date +%s) && \
-	$(BIN)/python -m pytest -m verify --timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
+	$(BIN)/python -m pytest $(IN_PARALLEL) -m verify --timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
 	$(BIN)/python -m pytest $(IN_PARALLEL) --with-long -m 'hypothesis and not verify' --hypothesis-profile verify \
 		--timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
 	left=$$(( $(BUDGET) - $$(date +%s) + began )) && \
