@@ -289,6 +289,8 @@ class OwnLease:
         self._fastest = min(took, self._fastest * LONGER_WAY)
         # a pause makes one answer slow, or several that come together
         queued = min(took, self._took, now - self._answered_at) - self._fastest
+        if mine.size <= FEW:  # so few requests make no queue: a member is slow, and resting would not help
+            queued = 0.0
         self._rest = min(max(REST_PER_DELAY * queued, FORGET * self._rest), LONGEST_REST * duration)
         earlier = min(max(took, self._took), EARLIER * duration)
         self._took, self._answered_at, self._slowest = took, now, max(took, FORGET * self._slowest)

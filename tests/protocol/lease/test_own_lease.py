@@ -38,9 +38,9 @@ KEEPERS = [named(number).endpoint for number in range(5)]
 """In the order in which they are asked: that of their node ids."""
 
 
-def using(now: float = 10.0) -> OwnLease:
+def using(now: float = 10.0, view: Configuration = VIEW) -> OwnLease:
     own = OwnLease(KEEPERS[3], T, Random(1))
-    own.begin(VIEW, Cut.of(), now)
+    own.begin(view, Cut.of(), now)
     own.use(True, now)
     return own
 
@@ -150,8 +150,11 @@ def test_a_keeper_that_repeats_its_grants_is_asked_again_after_a_rest() -> None:
     assert own.due > 10.0 + 0.35 * T
 
 
-def pauses_after(answers):
-    own, now, pauses = using(), 10.0, []
+LARGER = Configuration.of(CLUSTER, 7, map(named, range(FEW + 1)), 3)
+
+
+def pauses_after(answers, view=LARGER):
+    own, now, pauses = using(view=view), 10.0, []
     for takes in answers:
         answer(own, own.ask(now)[1], now + takes)
         pauses.append(own.due - now)
@@ -165,8 +168,13 @@ def test_renewals_slow_down_while_requests_wait_in_a_queue() -> None:
     assert max(pauses[1], pauses[-1]) < 0.25 * T
 
 
+def test_among_few_members_slow_answers_are_no_queue() -> None:
+    """They come from busy members. A later request would not be answered before the lease ends."""
+    assert max(pauses_after([0.0, 0.09, 0.09, 0.3, 0.3], VIEW)) < 0.25 * T
+
+
 def test_answers_that_have_waited_together_for_a_paused_keeper_are_no_queue() -> None:
-    own = using()
+    own = using(view=LARGER)
     answer(own, own.ask(10.0)[1], 10.0)
     for request in [own.ask(at)[1] for at in (10.5, 10.6, 10.8)]:
         answer(own, request, 11.5)
