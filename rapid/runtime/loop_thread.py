@@ -8,6 +8,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
@@ -35,6 +36,16 @@ def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     log.error(UNHANDLED, reason=str(context.get("message")), exc_info=context.get("exception"))
 
 
+def _create_loop() -> asyncio.AbstractEventLoop:
+    """Return a loop that defends its share of the GIL, or a plain one where the system lacks the means."""
+    if sys.platform == "linux":
+        with suppress(ImportError):  # Python was built without ctypes
+            from rapid.runtime.gil.loop import GilLoop
+
+            return GilLoop()
+    return asyncio.new_event_loop()
+
+
 class LoopThread:
     """An event loop, and the thread that runs it as long as it has users. Thread-safe.
 
@@ -49,7 +60,7 @@ class LoopThread:
         self._pid = os.getpid()
         self._stopped = False
         """Whether the current run of the loop was stopped on purpose."""
-        self._loop = asyncio.new_event_loop()
+        self._loop = _create_loop()
         # asyncio's own handler would log on this thread, where the application's handlers may block
         self._loop.set_exception_handler(_report)
         atexit.register(self._exit)

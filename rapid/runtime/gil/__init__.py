@@ -1,0 +1,15 @@
+"""Keeps the library's thread running while the application saturates the interpreter.
+
+CPython gives the GIL to a waiting thread in two steps. After one *switch interval* without a wake-up, the
+waiter asks the holder to release it. The holder then wakes one of the waiters. That starves the library's
+thread in three ways:
+
+- Among 40 computing threads, another one mostly gets the GIL. Each acquisition takes 200 ms on average.
+- A busy event loop releases the GIL for a microsecond in each turn. That wakes the waiter too late to take
+  it, and restarts the interval, so the waiter never gets to ask.
+- A long call into C, such as ``json.loads``, ignores the request until it returns.
+
+:mod:`.meter` measures the waits, and so tells when the thread is *starved*. Meanwhile :mod:`.polling` reduces
+its acquisitions to one for each wake-up, and :mod:`.patience` shortens that one. :mod:`.selector` connects
+the three. All this needs the thread's resource usage and timer slack, which only Linux has.
+"""

@@ -1,0 +1,48 @@
+"""The library's event loop, with the selector that watches its share of the GIL."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from rapid.runtime.gil.selector import GilSelector
+
+
+class GilLoop(asyncio.SelectorEventLoop):
+    """An event loop with a :class:`GilSelector`."""
+
+    def __init__(self) -> None:
+        self.gil = GilSelector()
+        super().__init__(self.gil)
+        if (own := getattr(self, "_ssock", None)) is not None:
+            self.gil.signals.add(own)
+        _lend_child_watcher()
+
+    def add_reader(self, fd: Any, callback: Callable[..., object], *args: Any) -> None:  # type: ignore[override]  # its arguments are not checked
+        if isinstance(fd, socket.socket):  # gRPC reads one byte there for each completed operation
+            self.gil.signals.add(fd)
+        super().add_reader(fd, callback, *args)
+
+    def call_soon_threadsafe(self, callback: Callable[..., object], *args: Any, context: Any = None) -> Any:  # type: ignore[override]  # the same
+        if asyncio._get_running_loop() is self:  # waking itself would cost three system calls
+            return self.call_soon(callback, *args, context=context)
+        return super().call_soon_threadsafe(callback, *args, context=context)
+
+    def run_forever(self) -> None:
+        self.gil.meter.restart()
+        try:
+            super().run_forever()
+        finally:
+            self.gil.stop()
+
+
+def _lend_child_watcher() -> None:
+    """Let seed providers and health checks start subprocesses under uvloop's policy, which watches none."""
+    if sys.version_info < (3, 14):
+        policy = asyncio.get_event_loop_policy()
+        if type(policy).get_child_watcher is asyncio.AbstractEventLoopPolicy.get_child_watcher:
+            watcher = asyncio.ThreadedChildWatcher()
+            vars(policy).setdefault("get_child_watcher", lambda: watcher)

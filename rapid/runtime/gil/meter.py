@@ -1,0 +1,87 @@
+"""Measures how long the calling thread waits for the GIL, and how long it does not run for other reasons.
+
+A thread that waits for the GIL wakes once in each switch interval, and the kernel counts each of these
+wake-ups. A thread that is suspended, or waits for a processor, has none.
+"""
+
+from __future__ import annotations
+
+import resource
+import sys
+import threading
+from collections import deque
+from math import inf
+from time import monotonic
+from typing import NamedTuple
+
+from rapid.runtime.stalls import Stall
+
+STALL = 0.05
+"""The shortest delay, in seconds, that is recorded as a stall."""
+STALLS_KEPT = 512
+TIMER_SLACK = 0.0001
+"""Seconds by which the kernel prolongs each timed wait."""
+STRAY_WAKEUPS = 5
+"""The wake-ups in one reading that may have other causes, such as a mutex."""
+
+
+class Wait(NamedTuple):
+    """The time that the thread has waited for the GIL since the previous reading."""
+
+    seconds: float
+    step: float
+    """The most seconds between two wake-ups, on average. It is below the switch interval only if the holder
+    keeps releasing the GIL for a moment."""
+
+
+NO_WAIT = Wait(0.0, inf)
+
+
+class Meter:
+    """Takes readings on one thread. Other threads may read its attributes."""
+
+    def __init__(self) -> None:
+        self.waited = 0.0
+        """The seconds of all waits."""
+        self.stalls = deque[Stall](maxlen=STALLS_KEPT)
+        self.restart()
+
+    def restart(self) -> None:
+        """Begin anew, on the calling thread."""
+        self._read_at = self._counted_at = monotonic()
+        self._usage = resource.getrusage(resource.RUSAGE_THREAD)
+        self._process_wakeups = resource.getrusage(resource.RUSAGE_SELF).ru_nvcsw
+
+    def read(self, now: float, slack: float, slept: float, may_have_slept: float) -> Wait:
+        """Take a reading. Since the last one, the thread has slept on purpose once, or not at all.
+
+        The sleep has lasted between ``slept`` and ``may_have_slept`` seconds. ``slack`` is the thread's
+        timer slack beyond the usual one.
+        """
+        before, usage = self._usage, resource.getrusage(resource.RUSAGE_THREAD)
+        wakeups, elapsed = usage.ru_nvcsw - before.ru_nvcsw - (may_have_slept > 0), now - self._read_at
+        self._usage, self._read_at = usage, now
+        wait = NO_WAIT
+        if wakeups > 0:
+            span = max(0.0, elapsed - slept)
+            seconds = min(span, wakeups * (sys.getswitchinterval() + slack + TIMER_SLACK))
+            wait = Wait(seconds, span / max(1, wakeups - STRAY_WAKEUPS))
+            self.waited += wait.seconds
+            if wait.seconds >= STALL:
+                self.stalls.append(Stall(now, wait.seconds, is_gil=True))
+        if (late := elapsed - may_have_slept - wait.seconds) >= STALL:
+            worked = usage.ru_utime + usage.ru_stime - before.ru_utime - before.ru_stime
+            if late - worked >= STALL:
+                self.stalls.append(Stall(now, late - worked, is_gil=False))
+        return wait
+
+    def count_waiters(self, now: float, during: float = inf) -> float:
+        """Return how many threads have waited for the GIL at a time, on average since the last call.
+
+        ``during`` limits the seconds of that average, for a load that has only just begun.
+        """
+        total = resource.getrusage(resource.RUSAGE_SELF).ru_nvcsw
+        wakeups, span = total - self._process_wakeups, min(during, now - self._counted_at)
+        self._counted_at, self._process_wakeups = now, total
+        waiters = wakeups * (sys.getswitchinterval() + TIMER_SLACK) / max(span, STALL)
+        return max(1.0, min(waiters, threading.active_count()))

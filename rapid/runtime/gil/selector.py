@@ -1,0 +1,119 @@
+"""The selector of the library's event loop: it notices a starvation, acts on it, and ends it."""
+
+from __future__ import annotations
+
+import os
+import selectors
+import socket
+import sys
+import time
+from math import inf
+from time import monotonic
+from weakref import WeakSet
+
+from rapid.runtime.gil.meter import STALL, Meter
+from rapid.runtime.gil.patience import Patience
+from rapid.runtime.gil.polling import keep_gil_in_reads, poll
+
+REVIEW = 10.0
+"""Seconds after a stall at which the starvation is over, unless most wake-ups have still had to wait."""
+RECOUNT = 2.0
+"""The most seconds between two counts of the waiting threads."""
+LINGER = 0.25
+"""The share of a switch interval for which the thread keeps the GIL without work, if the last wait was a
+stall. gRPC's threads confirm a write, or deliver the next frame, in that time."""
+OVERDUE = 0.02
+"""Seconds by which the thread must be late for another one to step aside."""
+STEP_ASIDE, ATTEMPTS = 0.001, 5
+"""Seconds for which another thread then releases the GIL, and how often at most."""
+
+
+class GilSelector(selectors.DefaultSelector):
+    """Takes a reading of the ``meter`` at each wake-up. A wait of ``STALL`` seconds begins a starvation."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.meter, self.patience = Meter(), Patience()
+        self.objectors: set[object] = set()
+        """The members that forbid a change of the switch interval."""
+        self.starvations = 0
+        self.signals = WeakSet[socket.socket]()
+        """The sockets through which gRPC and other threads wake the loop."""
+        self._due = inf
+        """When the thread should have taken its next reading."""
+        self._review_at = inf
+        """When to decide whether the thread is still starved; infinite while it is not."""
+        self._balance = 0
+        """The wake-ups since the last stall or review that had to wait, less those that had not."""
+        self._count_at = 0.0
+        self._linger = 0.0
+        os.register_at_fork(after_in_child=self.stop)
+
+    @property
+    def is_starved(self) -> bool:
+        return self._review_at < inf
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        limit = inf if timeout is None else max(timeout, 0.0)
+        if self._review_at < inf:
+            if (ready := poll(self.get_map(), min(limit, self._linger))) or limit <= self._linger:
+                if (now := monotonic()) > self._due:  # it has not slept for a while
+                    self.read(now)
+                return ready
+        elif not limit:
+            return super().select(0)
+        began = monotonic()
+        self._due = began + limit
+        ready = super().select(timeout)
+        now = monotonic()
+        longest = min(limit, now - began)
+        self.read(now, 0.0 if ready else longest, longest)
+        return ready
+
+    def read(self, now: float, slept: float = 0.0, may_have_slept: float = 0.0) -> None:
+        """Take a reading, as :meth:`Meter.read` does, and act on it."""
+        wait = self.meter.read(now, self.patience.slack, slept, may_have_slept)
+        self._due, is_stall = now + OVERDUE, wait.seconds >= STALL
+        if is_stall or now >= self._count_at:
+            self._count_at = now + RECOUNT
+            # the first stall may be all that the load has lasted
+            waiters = self.meter.count_waiters(now, inf if self.is_starved else wait.seconds)
+            if is_stall:
+                self._starve(now)
+            if self.is_starved:
+                self.patience.adjust(wait.step if is_stall else inf, waiters, may_switch=not self.objectors)
+        if self._review_at < inf and may_have_slept:
+            self._linger = LINGER * min(sys.getswitchinterval(), STALL) * is_stall
+            self._balance += 1 if wait.seconds else -1
+            if now >= self._review_at:
+                self._review(now)
+
+    def stop(self) -> None:
+        """End any starvation, because the loop no longer runs."""
+        self._due = inf
+        if self.is_starved:
+            self._relax()
+
+    def step_aside(self) -> None:
+        """Let the library's thread take the GIL if it is overdue. For other threads."""
+        for _ in range(ATTEMPTS):
+            if monotonic() < self._due + OVERDUE:
+                return
+            time.sleep(STEP_ASIDE)
+
+    def _starve(self, now: float) -> None:
+        if not self.is_starved:
+            self.starvations += 1
+            for signal in self.signals:
+                keep_gil_in_reads(signal)
+        self._review_at, self._balance = now + REVIEW, 0
+
+    def _review(self, now: float) -> None:
+        if self._balance > 0:
+            self._review_at, self._balance = now + REVIEW, 0
+        else:
+            self._relax()
+
+    def _relax(self) -> None:
+        self._review_at, self._linger = inf, 0.0
+        self.patience.restore()
