@@ -24,6 +24,10 @@ COUNTERS: Final[dict[str, str]] = {
     "late_decision": "Decisions from a former member about a configuration that was replaced since.",
     # failure detection
     "stalls": "Times that this process woke too late to judge its subjects, and probed all of them again.",
+    "gil_wait_milliseconds": "Milliseconds that the library's thread has waited for the GIL; only on Linux.",
+    "gil_starvations": "Times that the application began to keep the library's thread waiting for the GIL.",
+    "busy_subjects": "Times that a subject stayed under busy_timeout: it ran, but did not answer probes.",
+    "busy_timeouts": "Times that a subject was busy for longer than busy_timeout.",
     "implicit_alerts": "Alerts that this member inferred because observer and subject are both unstable.",
     "reinforcements": "Subjects that were unstable for so long that this member reported them as well.",
     "reports_withdrawn": "Alerts that this member withdrew because the subject answers again.",

@@ -7,7 +7,7 @@ from dataclasses import dataclass, fields, replace
 from math import inf
 from typing import Any
 
-from rapid.arguments import require_number
+from rapid.arguments import require_bool, require_number
 from rapid.durations import require_seconds
 from rapid.errors import SettingsError
 from rapid.values import public_value
@@ -136,12 +136,23 @@ class Settings:
     queue_limit: int = 4096
     """The maximum number of messages that wait for one peer. Beyond it, the oldest is dropped and counted. A
     higher limit loses less when a peer is slow and takes more memory."""
+    busy_timeout: float = 0.0
+    """Seconds for which this member stays in the view while one call holds its GIL, as the loading of a model
+    may. Its observers then ask gRPC's core, which answers without the GIL, so a frozen or unreachable process
+    is removed as soon as ever. The member's lease still ends, and its exclusive work waits for it. An
+    observer with a longer value grants that one."""
+    share_gil: bool = True
+    """Whether the library may shorten the interpreter's switch interval while the application starves its
+    thread of the GIL. It never changes an interval that the application has set. False on one member applies
+    to its whole process."""
 
     def __post_init__(self) -> None:
         for field in fields(self):
             value = getattr(self, field.name)
             if field.type == "int":
                 require_number(field.name, value, whole=True)
+            elif field.type == "bool":
+                require_bool(field.name, value)
             else:
                 object.__setattr__(self, field.name, require_seconds(field.name, value))
         for names, holds, problem in _CHECKS:
@@ -232,7 +243,7 @@ _CHECKS: tuple[tuple[str, Callable[[Settings, Any], bool], str], ...] = (
     ),
     (
         "batch_idle_window batch_max_delay join_idle_window gossip_interval coordinator_stagger "
-        "bootstrap_delay",
+        "bootstrap_delay busy_timeout",
         lambda s, seconds: 0 <= seconds < 3600,
         "must be at least 0 and less than an hour, got {} s",
     ),

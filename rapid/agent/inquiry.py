@@ -31,7 +31,7 @@ Report = dict[str, Any]
 
 
 class _Added(NamedTuple):
-    """The type of a key that members of 0.4.0 do not report, and its value for them."""
+    """The type of a key that members of earlier releases do not report, and its value for them."""
 
     shape: Any
     default: Any
@@ -79,6 +79,8 @@ _SHAPE: dict[str, Any] = {
     **dict.fromkeys(("sick", "certificates_rejected"), _Added(_TEXT, None)),
     **{key: _Added([str], []) for key in ("secret_warnings", "health_check_differs")},
     "tls_mismatches": _Added([{"endpoint": str, "reason": str}], []),
+    "stalls": _Added([{"age": _NUMBER, "gil": bool, "reason": str}], []),
+    "busy_peers": _Added([{"endpoint": str, "seconds": _NUMBER}], []),
     "departures": _Added([{"endpoint": str, "age": _NUMBER}], []),
 }
 """The keys that this release reads, with their types. A report may have more."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from rapid.overlay.member import ClusterId, Endpoint
@@ -26,6 +26,9 @@ class Evicted:
     """The first version of the view without this member."""
     rejoining: bool = False
     """Whether the member joins again by itself."""
+    reason: str = field(default="", compare=False, repr=False)
+    """The likely cause and its remedy, as text: a busy interpreter, a suspension, the network, or a verdict
+    of the observers. Two events that differ only in this are equal."""
 
 
 @public_value

@@ -443,6 +443,14 @@ class Node:
                 self._context.witness.on_refused(endpoint, now)
         settle(self._parts, now)
 
+    def on_busy(self, endpoint: Endpoint, node_id: NodeId, sequence: int, now: float) -> None:
+        """Count a probe as answered, because the process runs and may be too busy to answer it."""
+        self._advance(now)
+        if isinstance(state := self._parts.state, Membership):
+            state.follow(self._parts.monitor.on_answered(endpoint, node_id, sequence, now), now)
+            state.epoch.on_ack(endpoint, node_id, now)
+        settle(self._parts, now)
+
     @property
     def health_check_differs(self) -> tuple[Endpoint, ...]:
         """The observers that have a health check while this member has none, or the reverse."""

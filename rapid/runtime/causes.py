@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 
 from rapid.overlay.member import Endpoint
+from rapid.settings import Settings
 from rapid.views.status import MemberState, MemberStatus
 
 NAMED = 5
@@ -18,6 +19,11 @@ REMOVAL_REASONS = {
     "replaced": "another process answered at its address",
 }
 """What each reason of a :class:`rapid.Removal` says about a member that its observers reported."""
+NO_MAJORITY = (
+    "this process ran, but no majority of the voters answered in time; check the network, and whether they"
+    " are busy"
+)
+"""The cause of a late lease for which the member knows no other."""
 
 _STATES = {
     MemberState.QUORUM_LOST: "this member has lost its quorum",
@@ -58,23 +64,40 @@ def explain_lost_quorum(failed_voters: Mapping[Endpoint, str], voters: int) -> s
     return known if 2 * len(failed_voters) >= voters else f"{known}; others do not answer in time"
 
 
-def explain_eviction(
-    me: Endpoint, paused: float, verdict: str | None, failed_peers: Mapping[Endpoint, str]
-) -> str:
-    """Return the likely cause of this member's eviction.
+def explain_pause(seconds: float) -> str:
+    """Describe a time in which the process did not run, with the remedy."""
+    return (
+        f"this process did not run for {max(seconds, 1):.0f} s: it was suspended, or got no processor"
+        " time; look for a debugger, a paused machine, swapping or a CPU limit"
+    )
 
-    Args:
-        me: Its address.
-        paused: The seconds for which it has recently not run; 0 without a pause.
-        verdict: The reason in the reports about it that it has heard.
-        failed_peers: Why its connections to members have recently failed.
-    """
-    if paused:
-        return f"this process did not run for {paused:.0f} s: it was suspended, or got no processor time"
-    if verdict in ("unhealthy", "starved", "replaced"):
-        return f"its observers reported that {REMOVAL_REASONS[verdict]}"
-    if failed_peers:
-        return f"the network failed: this member could not reach {list_failures(failed_peers)}"
+
+def explain_gil_wait(how_long: str, obstacle: str | None, settings: Settings) -> str:
+    """Describe the library's wait for the GIL, with the remedy. ``obstacle`` is one that comes first."""
+    verb = "raise" if settings.busy_timeout else "set"
+    remedy = (
+        f"move long calls to another process, or {verb} busy_timeout to stay a member and raise lease to keep"
+        " exclusive work"
+    )
+    remedies = f"{obstacle}; otherwise {remedy}" if obstacle else remedy
+    return f"the interpreter was busy: the library waited for the GIL for {how_long}; {remedies}"
+
+
+def explain_outage(failed_peers: Mapping[Endpoint, str]) -> str | None:
+    """Name the network as the cause, if connections to members have failed."""
+    if not failed_peers:
+        return None
+    return f"the network failed: this member could not reach {list_failures(failed_peers)}"
+
+
+def explain_verdict(verdict: str | None) -> str | None:
+    """Describe the reason in the reports about this member, unless it only says that no answer came."""
+    is_telling = verdict in ("unhealthy", "starved", "replaced")
+    return f"its observers reported that {REMOVAL_REASONS[verdict]}" if verdict and is_telling else None
+
+
+def explain_silence(me: Endpoint) -> str:
+    """Describe an eviction for which the member knows no cause of its own."""
     return (
         f"its observers got no answer at {me}, or their health check failed; check firewalls and packet loss"
     )

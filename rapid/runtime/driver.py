@@ -32,6 +32,7 @@ from rapid.protocol.outputs import (
 )
 from rapid.runtime.advertise import AUTO, detect_address
 from rapid.runtime.core import Core
+from rapid.runtime.delays import Delays
 from rapid.runtime.inbox import Inbox, Received
 from rapid.runtime.options import Options
 from rapid.runtime.seeds import Directory, Discovery, lookup_timeout
@@ -126,6 +127,7 @@ class Driver:
         """The clocks and the randomness of the process that the member belongs to."""
         self._loop_thread = self.environment.library_loop()
         self._loop = self._loop_thread.enter(self._lost)
+        self.delays = Delays(options.settings, self._loop, self.environment.clock)
 
     def start(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
         """Start, exactly once. The result is the endpoint that other members use for this node.
@@ -212,7 +214,8 @@ class Driver:
         """Return a copy of the counters of the node and the transport. Thread-safe."""
         core = self._core
         # copying a dict is atomic under the interpreter's lock, adding two is not
-        return Counter(dict(self._counts)) + Counter(dict(core.stats) if core is not None else {})
+        own = Counter(dict(self._counts)) + self.delays.counts()
+        return own + Counter(dict(core.stats) if core is not None else {})
 
     def count(self, what: str, times: int = 1) -> int:
         """Increment a counter of :meth:`counts`, and return its new value. Only on the driver's thread."""
@@ -259,6 +262,7 @@ class Driver:
     def _end(self) -> None:
         if self._finished.done():
             return
+        self.delays.stop()
         try:
             if self._proofs is not None:
                 self._proofs.close(works_on=self._uses_lease and not self.environment.is_dead)
@@ -283,6 +287,7 @@ class Driver:
         failures = getattr(options.failure_detector, "failures", options.settings.detector_failures)
         transport.spares.tolerates_a_miss = failures != 1
         transport.is_joiner, transport.patience = self._is_joiner, self._patience
+        transport.busy_peers.runs = self._peer_runs
         try:
             me = await transport.bind(listen)
             if advertise == AUTO:
@@ -383,6 +388,10 @@ class Driver:
         self._turn(lambda core, now: core.on_send_failed(endpoint, now, refused=refused))
         if refused:
             self._check_directory()
+
+    def _peer_runs(self, endpoint: Endpoint, probe: Probe) -> None:
+        if probe.target != ANY_NODE and not self._is_joiner(endpoint, probe):
+            self._turn(lambda core, now: core.on_busy(endpoint, probe.target, probe.sequence, now))
 
     def _health_checked(self, member: Member, sequence: int, passed: bool) -> None:
         self._turn(

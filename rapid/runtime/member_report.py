@@ -146,6 +146,14 @@ def _list_details(check: Watchdog) -> dict[str, list[Any]]:
             for at, cause in reversed(feed.journal.evictions)
             if now - at < RECENT
         ],
+        "stalls": [
+            {"age": round(age, 1), "gil": is_gil, "reason": reason}
+            for age, is_gil, reason in check.driver.delays.list_notable(RECENT)
+        ],
+        "busy_peers": [
+            {"endpoint": str(peer), "seconds": round(seconds, 1)}
+            for peer, seconds in transport.busy_peers.current().items()
+        ],
         "work": [
             {**asdict(status), "sample": status.sample[:5]}
             for status in (block.status() for block in check.lease.work[: ROWS + 1])

@@ -131,6 +131,8 @@ class MemberRun:
         self.lease.share_deadline = self._driver.share_deadline
         self.lease.has_stopped_work = self._driver.has_stopped_work
         self._watchdog = Watchdog(feed, options, self._driver, self.lease, self._lifecycle)
+        self.lease.explain_lapse = self._watchdog.explain_lapse
+        self.lease.guard_renewals = self._driver.delays.guard_renewals
         self._calls: Calls | None = None
         self._calls_lock = threading.Lock()
         self._relays = False
@@ -310,6 +312,8 @@ class MemberRun:
         if isinstance(event, LeaseRenewed):
             self.lease.on_renewed(event)
             return
+        if isinstance(event, Evicted):
+            event = replace(event, reason=self._feed.delay or "")
         before = self._translator.view
         change = self._translator.change(event)
         if isinstance(change, ViewChange | ViewGap):

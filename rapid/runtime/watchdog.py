@@ -23,6 +23,7 @@ from rapid.protocol.outputs import (
 )
 from rapid.protocol.recovery.listing import wait_for_lag
 from rapid.runtime import causes
+from rapid.runtime.delays import PAUSE
 from rapid.runtime.journal import REMOVALS
 from rapid.runtime.seeds import PROVIDER
 from rapid.runtime.services.clock import clock
@@ -51,8 +52,6 @@ UNREACHABLE_AFTER = 8
 """Probe intervals for which connections to a member must fail. A member that has failed is removed sooner."""
 BLOCKED_AFTER = 10
 """Leases without a renewal, or without a call of the grantor of locks. A failover takes about half."""
-PAUSE = 2
-"""Probe intervals by which a check must be late to show that the process did not run."""
 PAUSE_KEPT = 30
 """Probe intervals for which a pause or an outage counts as the cause of an eviction."""
 WARM_UP = 2.5
@@ -85,10 +84,7 @@ class Watchdog:
         self._interval = options.settings.probe_interval
         self._timer: asyncio.TimerHandle | None = None
         self._join_timer: asyncio.TimerHandle | None = None
-        self._checked_at = 0.0
         self._has_reported_checks = False
-        self._pause = (-inf, 0.0)
-        """When the last pause of the process ended, and its seconds."""
         self._last_outages: tuple[float, dict[Endpoint, Outage]] = (-inf, {})
         self._could_work_since = inf
         """Since when the member has been healthy, and has wanted a lease."""
@@ -106,7 +102,8 @@ class Watchdog:
         """Begin to check. The port is bound."""
         self.node = node
         self._has_resumed = self.driver.restored is not None
-        self.started_at = self._checked_at = clock()
+        self.started_at = clock()
+        self.driver.delays.check()
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
         self._check_tls()
 
@@ -181,7 +178,8 @@ class Watchdog:
 
     def _tick(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
-        self._note_pause()
+        self.driver.delays.check()
+        self.driver.delays.warn_if_busy(self.driver.transport.me)
         self.check_peers()
         self._compare_health_checks()
         self._check_lag()
@@ -212,11 +210,6 @@ class Watchdog:
             self._has_reported_checks = True
             self._lifecycle.health_checks_differ(differing, has_one=self.options.checks)
         self.feed.health_check_differs = differing
-
-    def _note_pause(self) -> None:
-        before, self._checked_at = self._checked_at, clock()
-        if (late := self._checked_at - before - self._interval) > PAUSE * self._interval:
-            self._pause = self._checked_at, late + self._interval / 2
 
     def _check_join(self) -> None:
         if not self.feed.confirmed:  # it has resumed from a state file, and no majority has answered
@@ -293,7 +286,7 @@ class Watchdog:
             failures = [error for error in self.driver.seed_errors() if error.startswith(PROVIDER)]
             return "; ".join([f"no exclusive work runs here, because {obstacle}", *failures])
         self._was_cleared = True
-        since = max(self._could_work_since, self._pause[0])
+        since = max(self._could_work_since, self.driver.delays.pause.ended_at)
         limit = BLOCKED_AFTER * self.lease.durations.longest
         if now - max(since, self._renewed_at) > limit:
             return (
@@ -318,12 +311,30 @@ class Watchdog:
         return causes.explain_lost_quorum(failed, len(voters))
 
     def _explain_eviction(self) -> str:
-        self._note_pause()  # after a suspension, the news may come before the overdue check
-        ended, seconds = self._pause
-        paused = seconds if clock() - ended < PAUSE_KEPT * self._interval else 0.0
+        delays, kept, pause = self.driver.delays, PAUSE_KEPT * self._interval, PAUSE * self._interval
         verdict = main_reason(self.feed.journal.reports_about(self._node_id)) if self._node_id else None
         seen, earlier = self._last_outages  # the news of an eviction comes when the network works again
-        outages = (earlier if clock() - seen < PAUSE_KEPT * self._interval else {}) | self._find_outages()
+        outages = (earlier if clock() - seen < kept else {}) | self._find_outages()
         view = self.feed.view
         failed = {at: outage.reason for at, outage in outages.items() if view is not None and at in view}
-        return causes.explain_eviction(self.driver.transport.me, paused, verdict, failed)
+        crowding = delays.explain_crowding(kept, pause)
+        return (
+            delays.explain_stall(kept, pause)
+            or (crowding if verdict == "starved" else None)
+            or causes.explain_verdict(verdict)
+            or causes.explain_outage(failed)
+            or crowding
+            or causes.explain_silence(self.driver.transport.me)
+        )
+
+    def explain_lapse(self) -> str:
+        """Return the likely reason why the lease was not renewed in time. Thread-safe."""
+        delays, lease = self.driver.delays, self.lease.durations.held
+        seen, outages = self._last_outages
+        failed = {at: outage.reason for at, outage in outages.items() if clock() - seen < lease}
+        return (
+            delays.explain_stall(2 * lease, lease / 2)
+            or causes.explain_outage(failed)
+            or delays.explain_crowding(lease, lease / 4)
+            or causes.NO_MAJORITY
+        )

@@ -83,6 +83,8 @@ class OutboundStream(Stream):
         """The node id of the joiner that has got a large probe on this stream."""
         self.is_spent = False
         """Whether the next message needs a new connection, which may lead to another process."""
+        self.greeting: tuple[Any, ...] = ()
+        """The metadata with which the peer has accepted this stream."""
         self._failed_at = failed_at
         self._channel: grpc.aio.Channel | None = None
         self._call: Any = None  # grpc's call types are generic in ways that its stubs get wrong
@@ -94,6 +96,11 @@ class OutboundStream(Stream):
     def is_open(self) -> bool:
         """Whether the peer has accepted this stream."""
         return self._open
+
+    @property
+    def channel(self) -> grpc.aio.Channel | None:
+        """The stream's own channel, from its first attempt to connect until it is closed."""
+        return self._channel
 
     def close(self) -> None:
         """Close the stream without reporting a failure."""
@@ -165,7 +172,8 @@ class OutboundStream(Stream):
         async with asyncio.timeout(None) as deadline:
             timer = self._loop.call_later(usual, set_deadline)
             try:
-                return bool(await await_greeting(self._call, longest))
+                self.greeting = await await_greeting(self._call, longest)
+                return bool(self.greeting)
             finally:
                 timer.cancel()
 

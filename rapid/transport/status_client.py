@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
     from rapid.transport.transport import Transport
 
+RUNS = ", although its process runs: its interpreter is busy"
+"""Ends the reason of a silent member that is neither suspended nor cut off."""
 RETRY_PAUSE = 0.1
 """Seconds before a member that has too many requests is asked again."""
 
@@ -65,6 +67,10 @@ async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, wi
                     if problem.failure is not Failure.BUSY:
                         raise
                     last = problem
+                except (TimeoutError, asyncio.CancelledError):
+                    if last.failure is Failure.SILENT and _has_connected(channel):
+                        last = NoStatus(Failure.SILENT, f"no answer within {seconds:g} s{RUNS}")
+                    raise
                 finally:
                     await channel.close()
                 await asyncio.sleep(RETRY_PAUSE)
@@ -72,6 +78,11 @@ async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, wi
         raise last from None
     except (OSError, UnicodeError) as error:
         raise NoStatus(Failure.SILENT, str(error)) from None
+
+
+def _has_connected(channel: grpc.aio.Channel) -> bool:
+    """Return whether gRPC's core has completed its handshake, which needs the GIL only for TLS."""
+    return hasattr(channel, "get_state") and channel.get_state() is grpc.ChannelConnectivity.READY
 
 
 async def _ask(

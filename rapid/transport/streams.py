@@ -24,6 +24,8 @@ METHOD = "/rapid.v1.Membership/Exchange"
 CALLS_METHOD = "/rapid.v1.Calls/Exchange"
 SERVER_METADATA = (("rapid", "1"),)
 """The initial metadata with which a member confirms that a stream to it is open."""
+BUSY_TIMEOUT_KEY = "rapid-busy-timeout"
+"""A further key of that metadata, for a member that has this setting."""
 WRITE_TIMEOUT = 10.0
 """Seconds that a peer may leave a frame unread before its stream is closed."""
 STALL_TIMEOUT = 20.0
@@ -281,7 +283,9 @@ class InboundStream(Stream):
         context = self._context
         self._running = asyncio.current_task()
         try:
-            await context.send_initial_metadata(SERVER_METADATA)
+            allowance = self._host.settings.busy_timeout
+            stated = ((BUSY_TIMEOUT_KEY, str(allowance)),) if allowance else ()
+            await context.send_initial_metadata(SERVER_METADATA + stated)
             await self._receive(context)
         except WireError as error:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"malformed {error.reason}")

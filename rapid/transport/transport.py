@@ -24,6 +24,7 @@ from rapid.protocol.messages import Header, JoinRequest, Message, ObserveRequest
 from rapid.settings import Settings
 from rapid.transport import untraced
 from rapid.transport.aliases import Aliases
+from rapid.transport.busy_peers import RUNS_METHOD, BusyPeers
 from rapid.transport.capacity import Capacity, Openings, capacity
 from rapid.transport.free_port import try_bind
 from rapid.transport.grpc_options import Options, server_options, stretch
@@ -143,6 +144,7 @@ class Transport:
         self.patience: Callable[[], float] = lambda: 1.0
         """Returns the factor by which overload prolongs the time to connect. The driver sets it."""
         self.spares: Spares = Spares(self, self.loop.time)
+        self.busy_peers: BusyPeers = BusyPeers(self, self.loop.time)
         self._aliases = Aliases(2 * settings.seed_probe_interval, stats)
         self._refusal = refusal
         self.capacity: Capacity = capacity()
@@ -265,6 +267,8 @@ class Transport:
                 # a joiner that cannot receive large packets would never get its view, yet count as a voter
                 stream.padded_for, encoded = message.target, pad(encoded)
             self.spares.on_probe(stream, encoded)
+            if self._virtual is None:  # a virtual host has no core beside its interpreter
+                self.busy_peers.on_probe(stream, message)
         if len(encoded) > stream.largest_message:
             stream.largest_message = len(encoded)
         stream.put(encoded)
@@ -389,6 +393,7 @@ class Transport:
 
     def _on_answer(self, stream: OutboundStream, answer: Message) -> None:
         peer = stream.endpoint
+        self.busy_peers.forget(peer)
         if self.spares.on_answer(stream, self._outbound.get(peer)):
             self._outbound[peer] = stream
         if answer.sender != peer and not stream.is_spent:
@@ -431,6 +436,8 @@ class Transport:
         if reason == DISMISSED:
             return  # a report would make the joiner ask again, and displace another
         self.resolver.forget(endpoint.host)
+        if refused:
+            self.busy_peers.forget(endpoint)
         self.stats["streams_failed"] += 1
         self.outages.failed(endpoint, reason)
         self._failures.pop(endpoint, None)
@@ -530,7 +537,8 @@ class _Service(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc is untyped
             return None if calls is None else _StreamHandler(self._exchange_calls)
         if details.method == STATUS_METHOD:
             return _StreamHandler(self._transport.status.serve)
-        self._transport.stats["rejected:method"] += 1
+        if details.method != RUNS_METHOD:
+            self._transport.stats["rejected:method"] += 1
         return None
 
     async def _exchange_calls(self, _: object, context: grpc.aio.ServicerContext[bytes, bytes]) -> None:

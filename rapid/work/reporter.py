@@ -163,7 +163,13 @@ class Reporter:
     def lapsed(self) -> None:
         self._services.count("lease_lapses")
         if self._is_first("lapsed"):
-            log.warning("exclusive work is interrupted until its lease is renewed", block=self._name)
+            self._services.call(self._log_lapse)  # finding the cause must not delay the interruption
+
+    def _log_lapse(self) -> None:
+        reason = self._services.lease.explain_lapse()
+        log.warning(
+            "exclusive work is interrupted until its lease is renewed", block=self._name, reason=reason
+        )
 
     def overran(self, item: object) -> None:
         job = self._block.job

@@ -9,7 +9,7 @@ from rapid.agent.diagnosis.facts import Facts, Finding, format_span, list_addres
 from rapid.agent.inquiry import Answer, Report
 from rapid.agent.printable import natural
 from rapid.runtime.causes import list_some
-from rapid.transport.status_client import Failure
+from rapid.transport.status_client import RUNS, Failure
 
 STILL_REFUSED = 60.0
 """Seconds after its last refusal for which a joiner counts as a problem."""
@@ -31,6 +31,7 @@ _FAILURE_REMEDIES = {
     Failure.BUSY: "Another client requests this member's status more than ten times a second. Try again.",
     Failure.INVALID: "Give the address that the member listens on, not that of an HTTP port.",
 }
+_BUSY_REMEDY = "A call holds the GIL there. Move it to another process, or give the member a busy_timeout."
 _SAME_TLS = (
     "Restart the misconfigured members with the same secret or certificates as the others. During a"
     " rotation, finish each step on all members. Meanwhile each side may run the same exclusive work."
@@ -98,6 +99,8 @@ def find_silent_addresses(facts: Facts) -> Iterator[Finding]:
         elif failure is not None:
             is_odd_one = failure is Failure.TLS and facts.reports
             remedy = _OTHER_TLS_REMEDY if is_odd_one else _FAILURE_REMEDIES[failure]
+            if error is not None and error.endswith(RUNS):
+                remedy = _BUSY_REMEDY
             may_pass = (
                 bool(facts.reports) and failure is not Failure.TLS and all(a.is_member for a in answers)
             )

@@ -134,7 +134,8 @@ def find_failures(facts: Facts) -> Iterator[Finding]:
         age = format_span(min(row["age"] for row in (*removed, *evicted)))
         reason = next((row["reason"] for row in removed if row["reason"]), "")
         if times < FLAPS:
-            once[address] = f"{address} ({f'{reason}, ' * bool(reason)}{age} ago)"
+            own = f"; it says: {evicted[0]['reason']}" if evicted else ""
+            once[address] = f"{address} ({f'{reason}, ' * bool(reason)}{age} ago{own})"
             continue
         text = f"{address} is flapping: it was removed {times} times in ten minutes, last {age} ago."
         if reason:

@@ -69,9 +69,11 @@ class Lease:
     def check(self) -> None:
         """Raise :class:`LeaseLost` unless the lease is valid now."""
         if not self.valid:
-            raise LeaseLost(
-                "the lease has ended, and another member may take over; stop the exclusive work now"
-            )
+            problem = "the lease has ended, and another member may take over; stop the exclusive work now"
+            client = self._client
+            if client is not None and client.is_wanted and client.until <= self._clock():
+                problem += f"; {client.explain_lapse()}"
+            raise LeaseLost(problem)
 
     async def lost(self) -> None:
         """Return when the lease is not valid."""

@@ -77,6 +77,10 @@ class LeaseClient:
         """Records that another process may work until the lease ends, even after this one has died."""
         self.has_stopped_work: Callable[[NodeId], bool] = lambda node_id: False
         """Returns whether a member has provably ended with all its work. Only on the library's thread."""
+        self.explain_lapse: Callable[[], str] = lambda: "no renewal came in time"
+        """Returns the likely reason why the lease was not renewed, with the remedy."""
+        self.guard_renewals: Callable[[LeaseClient], None] = lambda client: None
+        """Keeps the calling event loop from starving the library's thread until the lease ends."""
         self._lock = threading.Lock()
         self._member = member
         self._feed = feed
@@ -174,6 +178,7 @@ class LeaseClient:
     def acquire(self, holder: object) -> None:
         """Keep the lease renewed for a holder. A registered block gets each renewal."""
         self._member.call(lambda: self._acquire(holder))
+        self.guard_renewals(self)
 
     def release(self, holder: object, cluster_id: str, version: int) -> None:
         """Confirm that the holder's work that this version takes away has stopped."""
