@@ -1,0 +1,111 @@
+"""Does a member survive its own application? Three processes form a cluster, and some of them are saturated.
+
+Each member runs an exclusive job. The table gives the removals, the interruptions of those jobs, and the work
+of a busy process. The system ``none`` runs the load without a member. Other programs on the machine hide the
+faults, so run this on a quiet one.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import secrets
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+from benchmarks.busy.member import SIZE
+from benchmarks.output import Result, record
+from rapid.bench.addresses import free_addresses
+
+ROOT = Path(__file__).parents[2]
+LOADS = ("loop", "uvloop", "threads", "blocking", "json", "fastapi", "long", "idle")
+SETTLE = 5.0
+"""Seconds between the complete view and the load, in which the jobs start."""
+
+
+def find_interpreter(system: str) -> tuple[str, str]:
+    """Return the Python that runs a system, and the folder that it imports the library from."""
+    if system in ("rapid", "none"):
+        return sys.executable, str(ROOT)
+    build = ROOT / "benchmarks" / "peers" / system.replace("rapid", "release") / "build"
+    built = subprocess.check_output([build], env=os.environ | {"PYTHON": sys.executable}, text=True)
+    home = Path(built.split()[-1]).parent
+    if system == "kinship":
+        return str(home / "venv" / "bin" / "python"), str(home / "source")
+    return sys.executable, str(next(home.glob("*/rapid")).parent)
+
+
+def measure(system: str, load: str, options: argparse.Namespace) -> Result:
+    python, source = find_interpreter(system)
+    addresses = free_addresses(SIZE)
+    settings = {"busy_timeout": options.busy_timeout} if options.busy_timeout and system == "rapid" else {}
+    plan = {"system": system, "seed": addresses[0], "seconds": options.seconds, "settings": settings}
+    plan["secret"] = secrets.token_urlsafe(32) if options.secret else None
+    with ExitStack() as stack:
+        members = []
+        for number, address in enumerate(addresses, 1):
+            own = plan | {"address": address, "load": load if number > SIZE - options.busy else "idle"}
+            member = subprocess.Popen(
+                [python, "-P", "-m", "benchmarks.busy.member", json.dumps(own)],
+                env=os.environ | {"PYTHONPATH": f"{source}{os.pathsep}{ROOT}"},
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                bufsize=0,
+            )
+            stack.enter_context(member)
+            stack.callback(member.kill)
+            limit = threading.Timer(options.seconds + 150, member.kill)
+            stack.callback(limit.cancel)
+            limit.start()
+            assert member.stdin is not None
+            assert member.stdout is not None
+            members.append((member.stdin, member.stdout))
+            if not member.stdout.readline():
+                return Result("busy", system, SIZE, {}, load, "a process has not joined")
+        if not all(output.readline() for _, output in members):
+            return Result("busy", system, SIZE, {}, load, "the cluster did not form")
+        time.sleep(SETTLE)
+        for commands, _ in members:
+            commands.write(b"go\n")
+        lines = [output.readline() for _, output in members]
+    if not all(lines):
+        return Result("busy", system, SIZE, {}, load, "a process has ended")
+    figures = [json.loads(line) for line in lines]
+    busy = figures[-options.busy :]
+    values = {
+        "removals": max(one.get("removals", 0) for one in figures),
+        "interruptions": sum(one.get("interruptions", 0) for one in figures),
+        "work_per_second": sum(one["work"] for one in busy) / len(busy),
+        "cpu_percent": 100 * sum(one["cpu"] for one in busy) / len(busy),
+        "switch_interval_ms": 1000 * min(one["switch_interval"] for one in busy),
+    }
+    return Result("busy", system, SIZE, values, load)
+
+
+def run_all(options: argparse.Namespace) -> Iterator[Result]:
+    for load in options.loads:
+        for _ in range(options.runs):
+            for system in options.systems:
+                yield measure(system, load, options)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("python -m benchmarks.busy", description=__doc__)
+    parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS[:6])
+    parser.add_argument("--systems", nargs="+", default=["rapid", "rapid-0.5.0", "kinship", "none"])
+    parser.add_argument("--seconds", type=float, default=300, help="how long each load lasts")
+    parser.add_argument("--runs", type=int, default=1)
+    parser.add_argument("--busy", type=int, choices=range(1, SIZE + 1), default=1, help="busy processes")
+    parser.add_argument("--busy-timeout", type=float, default=0, help="that setting, for the system rapid")
+    parser.add_argument("--secret", action="store_true", help="give the members a shared secret")
+    sys.exit(any(result.problem for result in record(run_all(parser.parse_args()))))
+
+
+if __name__ == "__main__":
+    main()
