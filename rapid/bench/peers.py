@@ -121,6 +121,7 @@ PEERS = (
     Peer("rapid-0.2.0", "0.2.0", "release-0.2.0", gives_up=True),
     Peer("rapid-0.3.0", "0.3.0", "release-0.3.0", gives_up=True),
     Peer("rapid-0.4.0", "0.4.0", "release-0.4.0", gives_up=True),
+    Peer("rapid-0.5.0", "0.5.0", "release-0.5.0", gives_up=True),
 )
 
 

@@ -83,7 +83,13 @@ def _call_pytest(tree, arguments, variables=(), stdout=None):
     options += ["-o", f"filterwarnings={chr(10).join(('error', *DEPRECATIONS))}"]
     # the processes that the tests start must find the same library and its command
     path = os.pathsep.join((str(Path(sys.executable).parent), os.environ["PATH"]))
-    environment = os.environ | {"PYTHONPATH": str(tree), "PATH": path} | dict(variables)
+    # up to 0.5.0, tests wait for lines that the release's own examples never flush
+    environment = os.environ | {
+        "PYTHONPATH": str(tree),
+        "PATH": path,
+        "PYTHONUNBUFFERED": "1",
+        **dict(variables),
+    }
     (file := tree / roll_call.FILE).unlink(missing_ok=True)
     command = [sys.executable, "-m", "pytest", *options, *arguments]
     status = subprocess.run(command, cwd=tree, env=environment, stdout=stdout, check=False).returncode

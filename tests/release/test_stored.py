@@ -183,10 +183,10 @@ async def test_a_leader_continues_placement_tables(release, tmp_path):
     assert [await read(view) for view in (first, last, following)] == [*owners, owners[-1]]
 
 
-@pytest.mark.parametrize(
-    "release",
-    [*(pytest.param(old, marks=pytest.mark.verify) for old in ("0.0.1", "0.1.0", "0.2.0", "0.3.0")), "0.4.0"],
-)
+*OLDER, NEWEST = sorted(file.parent.name for file in RECORDED.glob("*/results.sqlite"))
+
+
+@pytest.mark.parametrize("release", [*(pytest.param(old, marks=pytest.mark.verify) for old in OLDER), NEWEST])
 def test_benchmark_results_are_reported(release, tmp_path, capsys):
     path = copied("results.sqlite", tmp_path, release)
     before = rows(path)
@@ -217,5 +217,6 @@ FIGURES = {
         "1 failed",
     ),
     "0.4.0": ("0.115", "11.1", "103", "50.3", "0.604", "11.2", "123", "rapid small", "4,321", "1 failed"),
+    "0.5.0": ("0.090", "38.6", "103", "49.2", "0.583", "8.65", "101", "1.17", "36.0", "392", "2.06", "4,321"),
 }
 """From the report that each release made of its own file."""

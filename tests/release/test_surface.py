@@ -21,8 +21,9 @@ from rapid.integrations import fastapi, prometheus
 from .surface import declared, python, running
 
 RELEASES = {
-    version: json.loads((Path(__file__).parent / "recorded" / version / "surface.json").read_text())
-    for version in ("0.1.0", "0.2.0", "0.3.0", "0.4.0")
+    file.parent.name: json.loads(file.read_text())
+    for file in sorted(Path(__file__).parent.glob("recorded/*/surface.json"))
+    if file.parent.name != "0.0.1"  # test_deprecated.py holds that one
 }
 RECORDED = RELEASES["0.1.0"]
 OBSERVERS = declared.KINDS | running.KINDS
@@ -75,6 +76,7 @@ def test_a_cluster_takes_each_argument_of_the_release(path, tmp_path):
         "tls": None,
         "failure_detector": rapid.ConsecutiveDetector,
         "health_check": None,
+        "self_check": None,
         "leave_at_sigterm": False,
     }
     signatures = [python.parse(surface["signatures"][path]) for surface in RELEASES.values()]

@@ -10,6 +10,7 @@ import asyncio
 import base64
 import dataclasses
 import json
+import os
 import pickle
 import sys
 from contextlib import AsyncExitStack
@@ -30,6 +31,8 @@ def describe(value, like=None):
         }
     if isinstance(value, rapid.HashRing):
         return [str(value.owner(key).endpoint) for key in KEYS]
+    if type(value).__name__ == "SelfCheck":
+        return {name: describe(getattr(value, name)) for name in like_of(like, vars(value))}
     if dataclasses.is_dataclass(value):
         names = like_of(like, [field.name for field in dataclasses.fields(value)])
         return {name: describe(getattr(value, name), like and like[name]) for name in names}
@@ -81,6 +84,13 @@ async def collect_live_values():
             "HashRing": view.ring(replicas=2),
             "RingChange": rapid.RingChange(view, view.ring(), before.ring(), ("a",), ("b",)),
         }
+
+
+async def collect_sick_values():
+    """Return the values of a member whose check of itself fails."""
+    async with rapid.Cluster("127.0.0.1:0", self_check=lambda: False) as cluster:
+        view = await cluster.wait_for(predicate=lambda view: view.members[0].sick, timeout=30)
+        return {"sick View": view, "sick MemberStatus": cluster.status}
 
 
 def collect_values():
@@ -140,6 +150,9 @@ def collect_values():
 
         found["Fault"] = Fault("cut", ["m1"], to="m2", at=1.5, seconds=3)
         found["Directory"] = rapid.discovery.directory("/run/shop")
+    if hasattr(rapid, "SelfCheck"):
+        found["SelfCheck"] = rapid.SelfCheck(os.getpid, interval=3, timeout=1, failures=4, passes=5)
+        found |= asyncio.run(collect_sick_values())
     return found | asyncio.run(collect_live_values())
 
 

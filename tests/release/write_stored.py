@@ -266,10 +266,14 @@ def write_results(folder):
     """Run the smallest benchmark, and keep its file and the text of its report."""
     file, root = folder / "results.sqlite", Path(rapid.__file__).parents[1]
     bench = [sys.executable, "-m", "rapid", "bench"]
-    options = "run bootstrap crash --nodes 4 --runs 1 --peers rapid --settle 0.2 --window 1"
-    subprocess.run([*bench, *options.split(), "--db", file], cwd=root, check=True)
-    with closing(sqlite3.connect(file)) as db, db:
-        db.execute("UPDATE sessions SET command = ?", (f"rapid bench {options}",))
+    sessions = ["run bootstrap crash --nodes 4 --runs 1 --peers rapid --settle 0.2 --window 1"]
+    if (root / "rapid" / "bench" / "layout.py").exists():
+        layout = "--members-per-process 2 --slow 2 --kill 2"
+        sessions.append(f"run crash --nodes 7 --runs 1 --peers rapid-embedded --settle 1 --window 1 {layout}")
+    for number, options in enumerate(sessions, 1):
+        subprocess.run([*bench, *options.split(), "--db", file], cwd=root, check=True)
+        with closing(sqlite3.connect(file)) as db, db:
+            db.execute("UPDATE sessions SET command = ? WHERE id = ?", (f"rapid bench {options}", number))
     if (root / "benchmarks" / "output.py").exists():
         variables = os.environ | {"RAPID_BENCH_DB": str(file)}
         subprocess.run([sys.executable, "-c", SCRIPT], cwd=root, env=variables, check=True)
