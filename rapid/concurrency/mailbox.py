@@ -11,6 +11,14 @@ from typing import TypeVarTuple
 Arguments = TypeVarTuple("Arguments")
 
 
+def find_running_loop() -> asyncio.AbstractEventLoop | None:
+    """Return the event loop that runs on this thread, or None."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
 class Mailbox:
     """Runs functions on an event loop, in order. Thread-safe.
 
@@ -29,7 +37,7 @@ class Mailbox:
     @property
     def is_here(self) -> bool:
         """Whether the caller runs on the mailbox's loop."""
-        return asyncio._get_running_loop() is self.loop
+        return find_running_loop() is self.loop
 
     def post(self, function: Callable[[*Arguments], object], *arguments: *Arguments) -> bool:
         """Schedule a function that does not raise. Return False when the loop is closed."""

@@ -6,7 +6,7 @@ import asyncio
 import inspect
 import sys
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from functools import update_wrapper
 from typing import Annotated, Any, Self, TypeVar, cast
 
@@ -103,9 +103,10 @@ def _on_event_loop(dependency: Dependency) -> Dependency:
 def _deliver(value: Value, injected: bool) -> Value:
     """Return a value to the application, or an awaitable of it to FastAPI."""
     # a FastAPI that does not know the mark calls the function on a thread, and takes the value as it is
-    if injected and (loop := asyncio._get_running_loop()) is not None:
-        (ready := loop.create_future()).set_result(value)
-        return cast("Value", ready)
+    if injected:
+        with suppress(RuntimeError):  # on a thread
+            (ready := asyncio.get_running_loop().create_future()).set_result(value)
+            return cast("Value", ready)
     return value
 
 

@@ -12,6 +12,7 @@ again, and only a wrapper of ``signal.signal`` can act between those two steps.
 from __future__ import annotations
 
 import faulthandler
+import logging
 import os
 import signal
 import threading
@@ -20,7 +21,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from importlib import import_module
-from types import FrameType
+from types import FrameType, SimpleNamespace
 from typing import Any, NoReturn, Protocol
 
 from rapid.log import flush, log
@@ -35,8 +36,12 @@ STATUS = 128 + SIGTERM
 """The exit status where the signal cannot end the process: what a shell would report for it."""
 
 # `signal` looks these functions up at each call, so wrappers here also serve `from signal import signal`
-_signal: Any = import_module("_signal")
-_set_actual, _get_actual = _signal.signal, _signal.getsignal
+try:
+    _signal: Any = import_module("_signal")
+    _set_actual, _get_actual, _DEFAULT = _signal.signal, _signal.getsignal, _signal.SIG_DFL
+except (ImportError, AttributeError):
+    _signal = SimpleNamespace()  # no call passes it, as `_wrap_signal` finds out
+    _set_actual, _get_actual, _DEFAULT = signal.signal, signal.getsignal, signal.SIG_DFL
 
 
 class Leaver(Protocol):
@@ -95,7 +100,7 @@ class _Watch:
 _members: dict[Leaver, None] = {}
 _watch: _Watch | None = None
 _lock = threading.RLock()
-_is_ending = False
+_is_ending = _was_asked = _has_warned = False
 _fork = threading.local()
 
 
@@ -104,9 +109,9 @@ def register(member: Leaver) -> None:
     if not (hasattr(faulthandler, "register") and hasattr(signal, "pthread_sigmask")):
         return  # on Windows SIGTERM cannot be handled
     with _lock:
-        _members[member] = None
-        _signal.signal, _signal.getsignal = _set_handler, _get_handler
-        _stand_in()
+        if _wrap_signal():
+            _members[member] = None
+            _stand_in()
 
 
 def unregister(member: object) -> None:
@@ -133,8 +138,28 @@ def await_end() -> None:
         _watch.thread.join()
 
 
+def _wrap_signal() -> bool:
+    """Install the wrappers, and return whether the program's calls pass them.
+
+    If they do not, removing the handler in C would also remove a handler that the program has set since.
+    """
+    global _has_warned
+    _signal.signal, _signal.getsignal = _set_handler, _get_handler
+    if not _was_asked:
+        signal.getsignal(SIGTERM)
+    if _was_asked and signal.signal is not _set_actual:
+        return True
+    if not _has_warned:
+        _has_warned = True
+        reason = "the module signal does not call _signal in this Python; handle SIGTERM and call leave()"
+        log.report(logging.WARNING, "the member will not leave at SIGTERM", reason=reason)
+    return False
+
+
 def _get_handler(number: int, /) -> object:
     """Serve :func:`signal.getsignal`."""
+    global _was_asked
+    _was_asked = True
     return _disguise(_get_actual(number))
 
 
@@ -146,15 +171,13 @@ def _set_handler(number: int, handler: object, /) -> object:
         if _watch is not None:
             _watch.disarm()
         try:
-            return _disguise(
-                _set_actual(number, _halt if _members and handler is _signal.SIG_DFL else handler)
-            )
+            return _disguise(_set_actual(number, _halt if _members and handler is _DEFAULT else handler))
         finally:
             _stand_in()
 
 
 def _disguise(handler: object) -> object:
-    return _signal.SIG_DFL if handler is _halt else handler
+    return _DEFAULT if handler is _halt else handler
 
 
 def _stand_in() -> None:
@@ -225,12 +248,12 @@ def _end() -> NoReturn:
 
 def _remove_halt() -> None:
     if _get_actual(SIGTERM) is _halt:
-        _set_actual(SIGTERM, _signal.SIG_DFL)
+        _set_actual(SIGTERM, _DEFAULT)
 
 
 def _is_unhandled() -> bool:
     """Return whether SIGTERM has its default effect. Only Linux reveals the handlers of C libraries."""
-    if (handler := _get_actual(SIGTERM)) is not _signal.SIG_DFL:
+    if (handler := _get_actual(SIGTERM)) is not _DEFAULT:
         return handler is _halt
     with suppress(OSError), open("/proc/self/status", "rb") as status:
         caught = [int(line.split()[1], 16) for line in status if line.startswith(b"SigCgt:")]

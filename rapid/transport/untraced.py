@@ -7,16 +7,22 @@ modules that define the factories keep the originals, whichever library was impo
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 from rapid.grpc_import import grpc
+from rapid.log import log
 
 
-def _find_original(module: str, name: str) -> Any:
-    """Return a factory from its private module, or the public one if a release of gRPC has moved it."""
-    return getattr(getattr(grpc.aio, module, None), name, None) or getattr(grpc.aio, name)
+def _find_originals(**modules: str) -> list[Any]:
+    """Return each factory from its private module, or the public one if a release of gRPC has moved it."""
+    found = {name: getattr(getattr(grpc.aio, module, None), name, None) for name, module in modules.items()}
+    if missing := [f"grpc.aio.{modules[name]}.{name}" for name, factory in found.items() if factory is None]:
+        reason = f"gRPC {grpc.__version__} lacks {', '.join(missing)}"
+        log.report(logging.WARNING, "tracing libraries may intercept the member's streams", reason=reason)
+    return [factory or getattr(grpc.aio, name) for name, factory in found.items()]
 
 
-server = _find_original("_server", "server")
-insecure_channel = _find_original("_channel", "insecure_channel")
-secure_channel = _find_original("_channel", "secure_channel")
+server, insecure_channel, secure_channel = _find_originals(
+    server="_server", insecure_channel="_channel", secure_channel="_channel"
+)

@@ -5,15 +5,25 @@ It is too late to refuse the thread that ``grpc.aio`` starts: the core is half s
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import logging
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import cache
-from importlib import import_module
+from pkgutil import resolve_name
 from typing import Any
 
 from rapid.grpc_import import grpc
+from rapid.log import log
 from rapid.runtime.services.environment import environment
 from rapid.testing.engine.escapes import refuse, replaced
+
+# the classes, because programs import functions such as insecure_channel() by name
+_ENTRANCES = {
+    "grpc.aio._channel:Channel.__init__": "a channel of grpc.aio",
+    "grpc.aio._server:Server.__init__": "a server of grpc.aio",
+    "grpc:aio.init_grpc_aio": "grpc.aio",
+    "grpc._server:_Server.start": "a server of gRPC",
+}
 
 
 @contextmanager
@@ -27,21 +37,36 @@ def refusing_grpc() -> Iterator[None]:
 
 @cache
 def _list_entrances() -> list[tuple[object, str, str]]:
-    # the classes, because programs import functions such as insecure_channel() by name
-    channels = import_module("grpc.aio._channel")
-    found: list[tuple[object, str, str]] = [
-        (channels.Channel, "__init__", "a channel of grpc.aio"),
-        (import_module("grpc.aio._server").Server, "__init__", "a server of grpc.aio"),
-        (grpc.aio, "init_grpc_aio", "grpc.aio"),
-        (import_module("grpc._server")._Server, "start", "a server of gRPC"),
-    ]
+    """Return the owner, the name and a description of each function to guard. Warn of those that are gone."""
+    wanted, missing = dict(_ENTRANCES), []
     # a blocking channel is harmless until it is called, and any channel may be older than the run
-    for module in (channels, import_module("grpc._channel")):
-        for name, owner in vars(module).items():
-            if name.endswith("MultiCallable"):
-                methods = [one for one in ("__call__", "with_call", "future") if one in vars(owner)]
-                found += [(owner, method, "a call of gRPC") for method in methods]
+    for module in ("grpc.aio._channel", "grpc._channel"):
+        calls = [
+            f"{module}:{name}.{method}"
+            for name, owner in _find_attributes(f"{module}:").items()
+            if name.endswith("MultiCallable")
+            for method in ("__call__", "with_call", "future")
+            if method in vars(owner)
+        ]
+        wanted |= dict.fromkeys(calls or [f"{module}:_UnaryUnaryMultiCallable.__call__"], "a call of gRPC")
+    found: list[tuple[object, str, str]] = []
+    for path, how in wanted.items():
+        owner, _, name = path.rpartition(".")
+        if name in _find_attributes(owner):
+            found.append((resolve_name(owner), name, how))
+        else:
+            missing.append(path.replace(":", "."))
+    if missing:
+        reason = f"gRPC {grpc.__version__} lacks {', '.join(missing)}"
+        log.report(logging.WARNING, "virtual time cannot refuse every use of gRPC", reason=reason)
     return found
+
+
+def _find_attributes(path: str) -> Mapping[str, Any]:
+    try:
+        return vars(resolve_name(path))
+    except (ImportError, AttributeError):
+        return {}
 
 
 def _guard(function: Callable[..., object], how: str) -> Callable[..., object]:

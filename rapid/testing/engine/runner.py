@@ -13,12 +13,14 @@ from contextlib import contextmanager, nullcontext
 from contextvars import copy_context
 from typing import Any, TypeVar
 
+from rapid.concurrency.mailbox import find_running_loop
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.log import log
 from rapid.testing.engine.clocks import patching_time
 from rapid.testing.engine.escapes import refusing_escapes
 from rapid.testing.engine.grpc_escapes import refusing_grpc
 from rapid.testing.engine.inline import running_inline
+from rapid.testing.engine.internals import require_asyncio_internals
 from rapid.testing.engine.loop import Loop, Task
 from rapid.testing.engine.process import Process
 
@@ -46,7 +48,8 @@ def run_to_end(
 ) -> Result:
     """Run ``main()`` in the process ``test``, as ``asyncio.run()`` would, and then kill all processes."""
     __tracebackhide__ = True
-    if asyncio._get_running_loop() is not None:
+    require_asyncio_internals()
+    if find_running_loop() is not None:
         raise StateError("a virtual network has its own event loop: run it from a plain function")
     scheduler = test.scheduler
     scheduler.running, loop = test, Loop(scheduler)

@@ -21,7 +21,7 @@ FREE_TURNS = 1000
 BUSY_TURN = 0.001
 TURNS_PER_COLLECTION = 20_000
 """Garbage is collected by the count of turns, because finalizers may schedule callbacks."""
-_STRANGERS = frozenset({asyncio.Task, vars(asyncio.tasks)["_GatheringFuture"]})
+_STRANGERS = frozenset({asyncio.Task, vars(asyncio.tasks).get("_GatheringFuture")})
 
 
 def _find_loop(future: asyncio.Future[Any] | None) -> object:
