@@ -7,29 +7,33 @@ python examples/follow_views.py 127.0.0.1:0 127.0.0.1:7400
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
+from functools import partial
 
 import rapid
+
+say = partial(print, flush=True)  # behind a pipe, Python would hold the lines back
 
 
 async def main(listen: str, *seeds: str) -> None:
     async with rapid.Cluster(listen, seeds=seeds, metadata={"example": "follow_views"}) as cluster:
-        print(f"I am {cluster.endpoint}; Ctrl-C to leave")
+        say(f"I am {cluster.endpoint}; Ctrl-C to leave")
         try:
             async for change in cluster.changes():
                 match change:
                     case rapid.ViewChange(view, joined, removed, updated):
-                        print(f"view {view.version} of {view.cluster_id[:8]}: {view.size} members")
+                        say(f"view {view.version} of {view.cluster_id[:8]}: {view.size} members")
                         for member in joined:
-                            print(f"  + {member.endpoint} {dict(member.metadata)}")
+                            say(f"  + {member.endpoint} {dict(member.metadata)}")
                         for removal in removed:
-                            print(f"  - {removal.endpoint} {'left' if removal.left else 'failed'}")
+                            say(f"  - {removal.endpoint} {'left' if removal.left else 'failed'}")
                         for member in updated:
-                            print(f"  = {member.endpoint} {dict(member.metadata)}")
+                            say(f"  = {member.endpoint} {dict(member.metadata)}")
                     case rapid.QuorumLost():
-                        print("too many members are silent: do not rely on this view")
+                        say("too many members are silent: do not rely on this view")
                     case other:
-                        print(other)
+                        say(other)
         except asyncio.CancelledError:
             await cluster.leave()  # Ctrl-C: say goodbye instead of being found dead
             raise
@@ -42,5 +46,8 @@ if __name__ == "__main__":
         asyncio.run(main(*sys.argv[1:]))
     except KeyboardInterrupt:
         pass
+    except BrokenPipeError:  # the reader has exited, as `head` does, and the member has left
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        sys.exit(1)
     except rapid.RapidError as problem:
         sys.exit(f"{problem}")

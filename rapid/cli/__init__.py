@@ -75,7 +75,7 @@ def entry() -> NoReturn:
     if is_agent:
         gc.disable()
     status = main()
-    if is_agent:
+    if is_agent and hasattr(atexit, "_run_exitfuncs"):  # without it, the exit is only slower
         _end_at_once(status)
     sys.exit(status)
 
@@ -101,9 +101,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         try:
             status = _run(arguments)
         except SystemExit:
-            sys.stdout.flush()
+            _flush()
             raise
-        sys.stdout.flush()
+        _flush()
         return status
     except BrokenPipeError:
         _discard_output()
@@ -175,6 +175,12 @@ def _have_standard_streams() -> None:
             setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - as long as the process
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
+
+
+def _flush() -> None:
+    """Write all buffered output. Only a failure of standard output changes the exit status."""
+    sys.stdout.flush()
+    _discard_output()
 
 
 def _is_taken(stream: TextIO) -> bool:

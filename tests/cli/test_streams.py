@@ -44,6 +44,15 @@ def test_output_and_errors_that_nobody_reads_any_more() -> None:
     assert process.wait() in (1, 2)
 
 
+def test_errors_that_nobody_reads_leave_the_status_and_the_output_alone() -> None:
+    reading, writing = os.pipe()
+    os.close(reading)
+    warn = "import sys, warnings, rapid.cli; warnings.warn('unread'); sys.exit(rapid.cli.main(['--version']))"
+    done = subprocess.run([sys.executable, "-c", warn], stdout=subprocess.PIPE, stderr=writing, check=False)
+    os.close(writing)
+    assert (done.returncode, done.stdout[:6]) == (0, b"rapid ")
+
+
 def test_a_demo_that_is_looked_at_for_a_moment() -> None:
     process = rapid("demo", "--nodes", "3", "--kill", "1", stdout=subprocess.PIPE)
     assert process.stdout is not None

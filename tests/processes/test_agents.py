@@ -163,7 +163,7 @@ async def test_an_agent_ends_with_its_standard_input(fleet: Fleet) -> None:
     assert agent.status == 1
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="where there are such policies")
+@pytest.mark.linux
 async def test_all_threads_of_an_agent_have_batch_scheduling(fleet: Fleet) -> None:
     for agent in await form(fleet, 2):
         threads = [int(thread) for thread in os.listdir(f"/proc/{agent.process.pid}/task")]
@@ -267,3 +267,15 @@ async def test_the_example_joins_a_cluster_and_leaves(fleet: Fleet) -> None:
         await example.communicate()
     assert example.returncode == 0
     assert agent.views[-1]["left"]
+
+
+async def test_the_example_leaves_quietly_when_its_reader_has_exited(fleet: Fleet) -> None:
+    agent = await fleet.start(*LOCAL)
+    await until(fleet, lambda: agent.view)
+    reading, writing = os.pipe()
+    os.close(reading)
+    command = (sys.executable, EXAMPLE, "127.0.0.1:0", str(agent))
+    async with started_on_loop(*command, stdout=writing, stderr=asyncio.subprocess.PIPE) as example:
+        os.close(writing)
+        assert ((await example.communicate())[1], example.returncode) == (b"", 1)
+    await until(fleet, lambda: agent.views[-1].get("left"))
