@@ -19,10 +19,13 @@ from tests.support.combinations import few
 from tests.support.waiting import wait_until
 from tests.transport.names import Names
 
-pytest_plugins = ["rapid.testing.fixtures", "tests.support.parts"]
+pytest_plugins = ["rapid.testing.fixtures", "tests.support.parts", "tests.support.requirements"]
 
 # with Python's default, garbage collection takes a quarter of the time that pytest needs to find the tests
 gc.set_threshold(50_000)
+
+# the processes that tests start must buffer their output, as they do for users
+os.environ.pop("PYTHONUNBUFFERED", None)
 
 _SIGNALS = [number for number in signal.Signals if number.name in ("SIGINT", "SIGTERM", "SIGHUP")]
 

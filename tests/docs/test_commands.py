@@ -59,8 +59,8 @@ def check(command: str) -> None:
                 _pip(arguments)
             case "python" | "python3":
                 _python(arguments)
-            case ".ci/run":
-                assert (ROOT / ".ci/run").is_file()
+            case ".ci/run" | ".ci/as-user":
+                assert (ROOT / program).is_file()
             case other:
                 assert other in KNOWN, f"{other!r} is not known: add it to KNOWN in test_commands.py"
 
@@ -97,7 +97,7 @@ def _make(arguments: list[str]) -> None:
     targets = [argument for argument in arguments if "=" not in argument]
     made = run_command("make", "--dry-run", *arguments, cwd=ROOT, check=False)
     assert made.returncode == 0, made.stderr
-    makefile = (ROOT / "Makefile").read_text(encoding="utf-8")
+    makefile = "".join((ROOT / name).read_text(encoding="utf-8") for name in ("Makefile", "rare.mk"))
     for variable in set(arguments) - set(targets):
         name = variable.partition("=")[0]
         assert re.search(rf"\$[({{]{name}[)}}]", makefile), f"the Makefile has no {name}"

@@ -30,7 +30,7 @@ def test_the_modules_and_tests_that_a_page_names_exist(page: Path) -> None:
 
 
 def test_the_pages_that_the_sources_name_exist() -> None:
-    kinds = ("rapid/**/*.py", "examples/**/*.py", "examples/**/*.md", "deploy/**/*.*", "Makefile")
+    kinds = ("rapid/**/*.py", "examples/**/*.py", "examples/**/*.md", "deploy/**/*.*", "Makefile", "*.mk")
     files = [file for kind in kinds for file in ROOT.glob(kind) if file.is_file() and file.suffix != ".pyc"]
     named = {
         (str(file.relative_to(ROOT)), page)

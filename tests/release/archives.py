@@ -17,6 +17,8 @@ from tempfile import TemporaryDirectory
 
 from tests.compat.tool import UV, surroundings
 
+from .lock import LOCK
+
 ROOT = Path(__file__).parents[2]
 MADE_BY_THE_BUILD = {"PKG-INFO"}
 MUST_HOLD = {
@@ -29,6 +31,8 @@ MUST_HOLD = {
     "docs/tutorial.md",
     "examples/follow_views.py",
     "rapid/py.typed",
+    "rare.mk",
+    "requirements.lock",
     "tests/release/archives.py",
 }
 """One file of each kind, for a tree that git does not know."""
@@ -84,7 +88,8 @@ def copy_of(sdist: Path, target: Path) -> Path:
 
 def build(source: Path, target: Path, *options: str) -> None:
     """Build as `make package` does, but for the surroundings."""
-    command = [str(UV), "build", "--out-dir", str(target), *options, str(source)]
+    command = [str(UV), "build", "--out-dir", str(target), "--build-constraint", str(ROOT / LOCK)]
+    command += [*options, str(source)]
     other = surroundings() | {"TZ": "Pacific/Kiritimati", "LC_ALL": "C", "PYTHONHASHSEED": "7"}
     done = subprocess.run(command, env=other, capture_output=True, text=True, check=False, umask=0o077)
     if done.returncode != 0:

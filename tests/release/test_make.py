@@ -1,6 +1,7 @@
 """What the make targets may install, and which failures stop them."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -39,9 +40,12 @@ def test_only_a_failure_of_this_library_fails_the_smoke_test(tmp_path, failing, 
     assert (done.returncode == 0, "kinship" in done.stderr) == (passes, passes)
 
 
-@pytest.mark.parametrize("failing", ["nothing", "lint", "types", "test", "test-rest", "check-package"])
+@pytest.mark.parametrize(
+    "failing", ["nothing", "lint", "demo", "types", "test", "test-rest", "check-package"]
+)
 def test_ci_fails_when_a_step_fails_in_the_foreground_or_the_background(tmp_path, failing):
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
+    write_program(tmp_path / ".ci/as-user", '"$@"')
     write_program(tmp_path / "make", f'echo "output of $1"; [ "$1" != {failing} ]')
     variables = {"PATH": f"{tmp_path}:/usr/bin:/bin", "HOME": str(tmp_path), "PYTHON": sys.executable}
     done = subprocess.run(
@@ -49,3 +53,50 @@ def test_ci_fails_when_a_step_fails_in_the_foreground_or_the_background(tmp_path
     )
     fails = failing != "nothing"
     assert (done.returncode, f"output of {failing}\n" in done.stdout) == (fails, fails)
+
+
+def test_a_newcomer_gets_a_copy_of_the_checkout_and_only_the_variables_of_the_index(tmp_path):
+    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
+    (tmp_path / ".venv").mkdir()
+    (tmp_path / ".venv" / "old").touch()
+    given = {"PYTHONUNBUFFERED": "1", "CI": "true", "PIP_INDEX_URL": "http://127.0.0.1:1/simple"}
+    variables = {"PATH": os.environ["PATH"], "PYTHON": sys.executable} | given
+    script = 'test -x .ci/run -a ! -e .venv && touch made "$HOME/made" && env && pwd && id -u; exit 7'
+    command = [tmp_path / ".ci/as-user", "sh", "-c", script]
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60, check=False)
+    heading, *lines, folder, user = done.stdout.splitlines()
+    seen = dict(line.split("=", 1) for line in lines)
+    assert (done.returncode, given.keys() & seen.keys()) == (7, {"PIP_INDEX_URL"})
+    assert (user == "0") == heading.startswith("user: root")
+    assert seen["PYTHON"] in heading
+    assert not Path(folder).exists()
+    assert not (tmp_path / "made").exists()
+
+
+def plan(folder, *variables):
+    """Return the commands that `make test` would run with an environment in the folder."""
+    command = ["make", "--dry-run", "test", f"VENV={folder}", *variables]
+    options = {"cwd": ROOT, "env": {"PATH": os.environ["PATH"]}, "text": True, "timeout": 60}
+    return subprocess.check_output(command, **options)
+
+
+def test_an_environment_is_made_anew_only_for_another_python(tmp_path):
+    venv = tmp_path / "venv"
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True, timeout=60)
+    for stamp in (".made", ".uv", ".installed-dev"):
+        (venv / stamp).touch()
+    write_program(tmp_path / "other", "echo /elsewhere 3.99")
+    assert "install" not in plan(venv) + plan(venv, f"PYTHON={sys.executable}")
+    assert re.search(
+        r"other -m venv --clear .*--group dev", plan(venv, f"PYTHON={tmp_path}/other"), re.DOTALL
+    )
+
+
+def test_the_help_fits_a_screen_and_leads_to_every_other_target():
+    def describe(target):
+        return subprocess.check_output(["make", "--silent", target], cwd=ROOT, text=True, timeout=60)
+
+    everyday, rare = describe("help"), describe("help-rare")
+    assert len(everyday.splitlines()) < 24
+    assert "make help-rare" in everyday
+    assert "make compat" in rare

@@ -15,6 +15,8 @@ import yaml
 from rapid.deprecated import names as deprecated
 from tests.docs.test_commands import check
 
+from . import lock
+
 ROOT = Path(__file__).parents[2]
 GITHUB = ROOT / ".github"
 CONFIGURATION = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
@@ -89,9 +91,20 @@ def test_a_command_in_a_workflow_exists(where: str, line: str) -> None:
     check(line)
 
 
-def test_the_workflows_run_every_check() -> None:
-    targets = {line.split()[1] for _, line in lines() if line.startswith("make ")}
-    assert {"quick", "test", "lint", "types", "docs", "check-package"} <= targets
+def test_the_checks_are_those_of_ci_run_and_have_the_earlier_releases() -> None:
+    checkout, run, upload = read(GITHUB / "workflows" / "checks.yml")["jobs"]["all"]["steps"]
+    assert (checkout["with"]["fetch-depth"], run["run"], upload["with"]["path"]) == (
+        "0",
+        "sudo .ci/run",
+        "dist/",
+    )
+
+
+def test_a_scheduled_workflow_tries_the_newest_dependencies() -> None:
+    assert read(GITHUB / "workflows" / "newest.yml")["on"]["schedule"]
+    first, *_, last = (line for where, line in lines() if where == "newest.yml:tests")
+    assert first.startswith("make lock OPTIONS=--upgrade")
+    assert "test" in last.split()
 
 
 @pytest.mark.parametrize("file", WORKFLOWS, ids=lambda file: file.name)
@@ -141,8 +154,10 @@ def test_a_release_is_checked_and_publishes_what_was_built() -> None:
     assert (taken["name"], taken["path"]) == (left["name"], left["path"])
 
 
-def test_the_tests_run_with_every_supported_interpreter() -> None:
-    matrix = read(GITHUB / "workflows" / "checks.yml")["jobs"]["tests"]["strategy"]["matrix"]["python"]
+@pytest.mark.parametrize("workflow", ["checks.yml", "newest.yml"])
+def test_the_tests_run_with_every_supported_interpreter(workflow: str) -> None:
+    matrix = read(GITHUB / "workflows" / workflow)["jobs"]["tests"]["strategy"]["matrix"]["python"]
+    assert matrix == list(lock.PYTHONS)
     prefix = "Programming Language :: Python :: 3."
     classified = [text for text in CONFIGURATION["project"]["classifiers"] if text.startswith(prefix)]
     assert {text.removeprefix("Programming Language :: Python :: ") for text in classified} <= set(matrix)
@@ -157,10 +172,11 @@ def test_dependency_updates_are_configured_for_existing_folders() -> None:
 def test_groups_are_for_the_project_and_extras_for_users() -> None:
     groups, extras = CONFIGURATION["dependency-groups"], EXTRAS
     assert set(groups) & set(extras) <= {"bench"}, "only the deprecated group has the name of an extra"
-    (every,) = extras["all"]
+    every, *declarative = extras["all"]
+    assert [entry.partition(";")[0] for entry in declarative] == extras["declarative"]
     named = re.fullmatch(r"rapid-membership\[(.+)\]", every)
     assert named is not None
-    assert named[1].split(",") == sorted(set(extras) - {"all"})
+    assert named[1].split(",") == sorted(set(extras) - {"all", "declarative"})
     # an index may have something else under that name, or nothing
     wanted = [entry for group in groups.values() for entry in group if isinstance(entry, str)]
     assert [entry for entry in wanted if entry.startswith("rapid-membership")] == []

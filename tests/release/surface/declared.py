@@ -56,7 +56,8 @@ def configuration():
 
 def checkout():
     """Return the dependency groups and the targets of the Makefile, which the manual's commands name."""
-    makefile = (Path(rapid.__file__).parents[1] / "Makefile").read_text()
+    root = Path(rapid.__file__).parents[1]
+    makefile = "".join(file.read_text() for file in (root / "Makefile", *root.glob("*.mk")))
     targets = re.findall(r"^([a-z][a-z-]*):", makefile, re.MULTILINE)
     return {
         *(f"group {name}" for name in _read_project()["dependency-groups"]),
