@@ -541,7 +541,8 @@ async def test_long_text_direction_marks_and_ticks_displace_nothing() -> None:
         before = await page.locator("#work").bounding_box()
         await tile(page, at(1)).click()
         await contains(page, "#facts", "key79")
-        assert (await page.locator("#facts dd").first.bounding_box())["width"] > 150
+        # in one step of the page, which replaces this element whenever it draws
+        assert await page.evaluate("document.querySelector('#facts dd').getBoundingClientRect().width") > 150
         assert (await page.locator("#work").bounding_box())["height"] > before["height"] - 2
         assert await page.evaluate(FITS)
 
