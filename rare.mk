@@ -212,6 +212,7 @@ package: $(VENV)/.uv
 check-package: package $(VENV)/.installed-package
 	rm -rf build/tried
 	$(BIN)/twine check --strict dist/*
+	$(BIN)/python -m tests.release.description dist/*.whl
 	$(BIN)/python -m tests.release.archives dist
 	$(BIN)/python -m venv build/tried
 	build/tried/bin/python -m pip --disable-pip-version-check --quiet install dist/*.whl

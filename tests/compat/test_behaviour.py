@@ -73,7 +73,8 @@ def test_rewording_replaces_only_whole_literals(tmp_path):
 
 
 def test_each_release_has_a_commit_a_section_of_the_changelog_and_fixtures():
-    assert list(COMMITS) == list(tag.headings())[:0:-1]
+    # a release cannot name its own commit: the next version records it
+    assert list(COMMITS) == [version for version in list(tag.headings())[:0:-1] if version != tag.version()]
     assert set(COMMITS) == {folder.name for folder in (ROOT / "tests/release/recorded").iterdir()}
 
 

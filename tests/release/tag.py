@@ -1,13 +1,15 @@
 """A tag names the version that is released: ``python -m tests.release.tag vX.Y.Z`` checks it.
 
-It runs before anything is published. It reads the files and imports nothing of the library, so that it works
-where nothing is installed.
+With ``--write`` it first sets that version in every file that names it. It imports nothing of the library, so
+that it works where nothing is installed.
 """
 
 from __future__ import annotations
 
+import argparse
 import re
 import sys
+from datetime import date
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
@@ -33,6 +35,27 @@ def cited(root: Path = ROOT) -> str:
     return str(found)
 
 
+def write(new: str, root: Path = ROOT) -> None:
+    """Set the version. A release also gets the citation, and the changelog's unreleased entries."""
+
+    def replace(file: Path, pattern: str, text: str) -> None:
+        before = file.read_text(encoding="utf-8")
+        if (after := re.sub(pattern, text, before, flags=re.MULTILINE)) != before:
+            file.write_text(after, encoding="utf-8")
+
+    if not re.fullmatch(r"\d+\.\d+\.\d+(\.dev\d+)?", new):
+        raise SystemExit(f"invalid version {new!r}: expected X.Y.Z or X.Y.Z.dev0")
+    old = re.escape(version(root))
+    replace(root / "rapid" / "__init__.py", r'^__version__ = ".+"$', f'__version__ = "{new}"')
+    for pattern in ("README.md", "docs/**/*.md", "deploy/**/*.md", "deploy/**/*.y*ml"):
+        for file in root.glob(pattern):
+            replace(file, rf"(rapid-agent:|rapid_membership-){old}", rf"\g<1>{new}")
+    if ".dev" not in new:
+        replace(root / "CITATION.cff", r"^version: .+$", f"version: {new}")
+        if new not in headings(root):
+            replace(root / "CHANGELOG.md", r"^## \[Unreleased\]$", rf"\g<0>\n\n## [{new}] - {date.today()}")
+
+
 def problems(tag: str, root: Path = ROOT) -> list[str]:
     """Why this tag must not be released."""
     built = version(root)
@@ -55,4 +78,10 @@ def main(tag: str, root: Path = ROOT) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    parser = argparse.ArgumentParser(prog="python -m tests.release.tag", description=__doc__)
+    parser.add_argument("tag", metavar="vX.Y.Z")
+    parser.add_argument("--write", action="store_true", help="set the version; also vX.Y.Z.dev0")
+    options = parser.parse_args()
+    if options.write:
+        write(options.tag.removeprefix("v"))
+    sys.exit(0 if options.write and ".dev" in options.tag else main(options.tag))

@@ -11,6 +11,7 @@ import pytest
 from tests.support.processes import run_command
 
 from .archives import MUST_HOLD, ROOT, missing_and_foreign, tracked, unequal
+from .description import find_broken
 
 
 def packed(file: Path, *names: str) -> Path:
@@ -75,3 +76,9 @@ def test_the_check_finds_archives_that_differ_or_are_missing(tmp_path: Path) -> 
     (one / "here").touch()
     (other / "there").touch()
     assert unequal(one, other) == ["different", "here", "there"]
+
+
+def test_the_check_finds_links_and_pictures_that_an_index_cannot_show() -> None:
+    good = '<h2 id="top"><a href="#top"></a></h2><a href="https://example.org/">'
+    bad = '<a href="docs/a.md"><img src="a.svg"><a href="#gone">'
+    assert find_broken(good + bad) == ["docs/a.md", "a.svg", "#gone"]

@@ -93,3 +93,15 @@ def test_a_file_that_does_not_name_the_version_is_rejected(file: str, text: str,
     (tree / file).write_text(text)
     (problem,) = tag.problems("v1.2.0", tree)
     assert problem.startswith(file)
+
+
+def test_a_release_and_the_next_version_are_written_everywhere(tree: Path) -> None:
+    (tree / "docs").mkdir()
+    page, text = tree / "docs" / "a.md", "rapid-agent:{0} rapid_membership-{0}-py3, from 1.2.0"
+    page.write_text(text.format("1.2.0"))
+    for new in ("1.3.0.dev0", "1.3.0", "1.3.0"):
+        tag.write(new, tree)
+        assert (tag.version(tree), page.read_text()) == (new, text.format(new))
+    assert tag.problems("v1.3.0", tree) == []
+    tag.write("1.4.0.dev0", tree)
+    assert (list(tag.headings(tree)), tag.cited(tree)) == (["Unreleased", "1.3.0", "1.2.0"], "1.3.0")
