@@ -131,13 +131,6 @@ def releases(results: Results) -> Table:
     return table
 
 
-def call_ratios(results: Results) -> Table:
-    """Return the latency of calls beside that of the last release."""
-    columns = {"ms": "median_ms", f"{label(RELEASES[0])}, ms": "release_ms", "ratio": "ratio"}
-    rows = split(results.where(experiment="call-ratios"), "{variant}")
-    return tabulate("Calls against the last release", "call", rows, columns)
-
-
 def bootstrap(results: Results) -> Table:
     """Return the bootstrap at several sizes, for this version, the releases and kinship."""
     runs = results.of("bootstrap").where(experiment="bootstrap")
@@ -280,7 +273,6 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "peers": peers,
     "bootstrap": bootstrap,
     "releases": releases,
-    "call-ratios": call_ratios,
     "larger": larger,
     "slowed": slowed,
     "faults": faults,

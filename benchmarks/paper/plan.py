@@ -186,8 +186,6 @@ def _bootstrap(setup: Setup, number: int) -> Batches:
 
 def _releases(setup: Setup, number: int) -> Batches:
     yield [_bench(setup, "releases", ["lifecycle"], [OURS[0], *RELEASES], setup.scale.nodes, number, 45)], 1
-    options = "--rounds=1 --seconds=0.1" * setup.scale.is_small
-    yield [Step(f"calls-{number}", _python("benchmarks.calls.ratios", options), 30)], 1
 
 
 def _larger(setup: Setup, number: int) -> Batches:
@@ -283,7 +281,6 @@ def _details(setup: Setup, number: int) -> Batches:
         ("exclusive.changes", "--turns=8", "--members=4 --shards=8 --turns=2", 90),
         ("exclusive.many_shards", "", "100", 90),
         ("calls.saturation", "", "--seconds=8 --callers=1", 310),
-        ("many_members", "--runs=3", "--members=6 --processes=2 --voters=3 --runs=1", 60),
         ("cuts", "", "--sizes=100 --joiners=20 --rounds=1", 60),
         ("locks", "--systems=rapid --seconds=1", "--systems=rapid --seconds=0.1 --names=100", 240),
     ):
