@@ -6,10 +6,12 @@ PARTS ?=
 # seconds for the long checks: first the tests marked so, then random worlds for what is left
 BUDGET ?= 7200
 SEEDS ?= 0-999999
-# for the targets worlds-...: how many random worlds, and the seed of the first
+# for `make worlds`: which random worlds, how many, and the seed of the first
+KIND ?= members
 WORLDS ?= 1000
 FIRST_SEED ?= 0
 WORLD_SEEDS = --seeds $(FIRST_SEED)-$(shell expr $(FIRST_SEED) + $(WORLDS) - 1)
+RUN_WORLDS = $(BIN)/python -m tests.worlds $(WORLD_SEEDS) --jobs $(JOBS)
 # seconds for each of the four runs of the fuzzer
 FUZZ ?= 60
 # what to mutate: files or folders of rapid/; all modules of tests/mutation/scopes.toml by default
@@ -36,7 +38,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 
 .PHONY: verify availability coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres
 .PHONY: linearizability tooz kubernetes-servers prometheus-servers
-.PHONY: worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
+.PHONY: worlds worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
 .PHONY: package check-package other-python compat neighbours
 
@@ -127,34 +129,20 @@ tooz: $(VENV)/.installed-dev build/tooz/.installed
 	PYTHONPATH=$(abspath build/tooz) unshare --map-root-user --net \
 		sh -c 'ip link set lo up && $(BIN)/python -m tests.locking.tooz_suite $(PYTEST_FLAGS)'
 
-## random worlds of the protocol; WORLDS=1000, FIRST_SEED=0
+## random worlds of one KIND; WORLDS=1000, FIRST_SEED=0; OPTIONS=--help lists the kinds
+worlds: $(VENV)/.installed-dev
+	$(RUN_WORLDS) $(KIND) $(OPTIONS)
+
+# the same by name; `rapid simulate` has further options for the protocol
+worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers: $(VENV)/.installed-dev
+	$(RUN_WORLDS) $(@:worlds-%=%) $(OPTIONS)
+
+worlds-status: $(VENV)/.installed-dev
+	$(RUN_WORLDS) planned $(OPTIONS)
+	$(RUN_WORLDS) faulty $(OPTIONS)
+
 worlds-protocol: $(VENV)/.installed-dev
 	$(BIN)/rapid simulate $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
-
-## the same for real members with shards, calls and schedules
-worlds-members: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.worlds $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
-
-## the same for all features at once
-worlds-crossed: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.worlds --crossed $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
-
-## the same for locks
-worlds-locks: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.locking.worlds $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
-
-## the same for the leases of healthy owners
-worlds-leases: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.protocol.lease.worlds $(FIRST_SEED) $(WORLDS)
-
-## the same for a service on a container platform
-worlds-containers: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.lifecycles $(WORLD_SEEDS) $(OPTIONS)
-
-## the same for the diagnoses of rapid status
-worlds-status: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.diagnosis planned $(WORLD_SEEDS) $(OPTIONS)
-	$(BIN)/python -m tests.diagnosis faulty $(WORLD_SEEDS) $(OPTIONS)
 
 ##@ Benchmarks
 

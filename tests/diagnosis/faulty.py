@@ -99,7 +99,7 @@ def judge(_, findings, faulty, *, must_name):
     return mistakes
 
 
-def run_seed(seed, baseline=None, network=None):
+def run_seed(seed, network=None):
     verdict = Verdict(KINDS[seed % len(KINDS)])
 
     async def main(network):
@@ -111,7 +111,7 @@ def run_seed(seed, baseline=None, network=None):
         for after in (random.uniform(0, NOTICED_WITHIN), NOTICED_WITHIN + random.uniform(0, 15)):
             await asyncio.sleep(began + after - network.now)
             check = partial(judge, faulty=faulty, must_name=after >= NOTICED_WITHIN)
-            await verdict.add(operator, random.choice(faults.others), baseline, check)
+            await verdict.add(operator, random.choice(faults.others), check)
 
     (network or VirtualNetwork(seed=seed, shrink=False)).run(main)
     return verdict

@@ -70,7 +70,7 @@ async def busy(cluster):
                 continue
 
 
-def run_seed(seed, baseline=None, network=None):
+def run_seed(seed, network=None):
     story, moments = (deploy, change, restart)[seed % 3], Random(seed)
     verdict = Verdict(story.__name__)
 
@@ -81,7 +81,7 @@ def run_seed(seed, baseline=None, network=None):
             while not ended.is_set():
                 await asyncio.sleep(moments.uniform(0, PAUSE))
                 if running := list_running():
-                    await verdict.add(operator, moments.choice(running), baseline, judge)
+                    await verdict.add(operator, moments.choice(running), judge)
 
         await story(network, lambda running: tasks.append(asyncio.create_task(monitor(running))))
         ended.set()

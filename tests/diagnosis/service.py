@@ -4,7 +4,6 @@ import asyncio
 from dataclasses import dataclass, field
 
 import rapid
-from rapid.transport.status_client import Failure
 
 
 async def idle(*_):
@@ -53,16 +52,9 @@ class Verdict:
     kind: str
     runs: int = 0
     mistakes: list = field(default_factory=list)
-    mistakes_of_baseline: list = field(default_factory=list)
     printed: list = field(default_factory=list)
 
-    async def add(self, operator, address, baseline, judge):
-        """Run the command, and at the same moment the ``diagnose`` of another release."""
-        looking = baseline and asyncio.create_task(operator.inquire(address))
+    async def add(self, operator, address, judge):
+        """Run the command, and judge its findings."""
         self.mistakes += judge(*await operator.examine(address))
         self.runs += 1
-        if looking:
-            for answer in (answers := await looking):
-                if answer.failure is Failure.CLOSED:  # as 0.4.0 has classified it
-                    answer.failure = Failure.TLS
-            self.mistakes_of_baseline += judge(answers, baseline(answers))

@@ -1,4 +1,4 @@
-"""A few of the worlds of ``python -m tests.diagnosis``, and bugs that they must catch."""
+"""A few of the worlds of ``make worlds-status``, and bugs that they must catch."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""No lifecycle needs an operator, and no shard has two owners. ``python -m tests.lifecycles`` runs more."""
+"""No lifecycle needs an operator, and no shard has two owners. ``make worlds-containers`` runs more."""
 
 import pytest
 

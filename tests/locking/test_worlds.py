@@ -1,4 +1,4 @@
-"""A few random worlds of locks; ``python -m tests.locking.worlds`` runs more."""
+"""A few random worlds of locks; ``python -m tests.worlds locks`` runs more."""
 
 import pytest
 

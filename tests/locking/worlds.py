@@ -1,4 +1,4 @@
-"""Random worlds of locks: python -m tests.locking.worlds --seeds 0-4999 --jobs 2.
+"""Random worlds of locks: python -m tests.worlds locks --seeds 0-4999 --jobs 2.
 
 Clients on every member hold, try, time out and cancel, while members crash, restart, leave, join, sleep and
 are cut off. Their bodies may swallow a cancellation, or start tasks. The faults prefer the grantor and the
@@ -7,20 +7,14 @@ holders, and often overlap.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import multiprocessing
-import sys
 from collections import Counter
-from contextlib import nullcontext
-from functools import partial
 from random import Random
 
 import rapid
 from rapid.testing import VirtualNetwork
 from tests.locking.stage import Hold, Stage
-from tests.worlds.__main__ import parse_seeds
-from tests.worlds.availability import Availability, measure
+from tests.worlds.availability import measure
 from tests.worlds.bodies import BODIES, SWALLOWING, sleeps, works_in_a_callback
 from tests.worlds.run import silenced_log
 
@@ -165,31 +159,3 @@ def run_seed(seed, *, shrink=False):
     except Exception as error:
         failure = error
     return seed, failure, worlds[0].counts, measure(network, healed=worlds[0].is_whole)
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seeds", type=parse_seeds, default="0-99", help="as 17, 0-99 or 3,5,10-20")
-    parser.add_argument("--jobs", type=int, default=1, help="processes to run them in")
-    parser.add_argument("--timeline", action="store_true", help="raise the first failure, shrunk")
-    options = parser.parse_args()
-    occurred, availability, failed = Counter(), Availability(), 0
-    run = partial(run_seed, shrink=options.timeline)
-    with (
-        multiprocessing.get_context("spawn").Pool(options.jobs) if options.jobs > 1 else nullcontext() as pool
-    ):
-        for seed, failure, counts, figures in (pool.imap if pool else map)(run, options.seeds):
-            occurred, availability = occurred + counts, availability + figures
-            if failure is not None and options.timeline:
-                raise failure
-            if failure is not None:
-                failed += 1
-                print(f"seed {seed}: {failure!r:.300}", flush=True)
-    print("occurred:", ", ".join(f"{name} {count}" for name, count in sorted(occurred.items())))
-    print("availability:", availability)
-    print(f"{failed} of {len(options.seeds)} worlds failed")
-    return int(failed > 0)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,11 +1,10 @@
 """Random worlds that count the interruptions of healthy owners.
 
-``python -m tests.protocol.lease.worlds FIRST COUNT`` runs a range of seeds.
+``python -m tests.worlds leases`` runs a range of seeds.
 """
 
 from __future__ import annotations
 
-import sys
 from random import Random
 
 from rapid.protocol.outputs import Installed, LeaseRenewed
@@ -85,10 +84,3 @@ def run_world(seed):
         world.after(start + rng.uniform(0, 2.5), lambda one=one, seconds=seconds: world.pause(one, seconds))
     world.run(14.0)
     return owners.interrupted(besides=gone)
-
-
-if __name__ == "__main__":
-    first, count = map(int, sys.argv[1:])
-    seeds = [seed for seed in range(first, first + count) if run_world(seed)]
-    print(f"healthy owners were interrupted in {len(seeds)} of {count} worlds: {seeds}")
-    sys.exit(bool(seeds))

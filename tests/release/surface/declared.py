@@ -58,7 +58,7 @@ def checkout():
     """Return the dependency groups and the targets of the Makefile, which the manual's commands name."""
     root = Path(rapid.__file__).parents[1]
     makefile = "".join(file.read_text() for file in (root / "Makefile", *root.glob("*.mk")))
-    targets = re.findall(r"^([a-z][a-z-]*):", makefile, re.MULTILINE)
+    targets = " ".join(re.findall(r"^([a-z][a-z -]*):", makefile, re.MULTILINE)).split()
     return {
         *(f"group {name}" for name in _read_project()["dependency-groups"]),
         *(f"make {name}" for name in targets),
