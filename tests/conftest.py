@@ -7,15 +7,12 @@ import os
 import signal
 import sys
 import threading
-from collections import defaultdict
 from collections.abc import Iterator
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
 from rapid.log import LOGGER, log
-from tests.support import long_cases
-from tests.support.combinations import few
 from tests.support.waiting import wait_until
 from tests.transport.names import Names
 
@@ -41,38 +38,8 @@ settings.register_profile(
 settings.load_profile("rapid")
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--with-long", action="store_true", help="also run the cases of tests/long_cases.txt")
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    _mark_combinations(items)
-    listed = long_cases.parse(long_cases.LIST.read_text(encoding="utf-8"))
-    config.stash[long_cases.STALE] = long_cases.stale(listed, [item.nodeid for item in items])
-    if not config.getoption("with_long"):
-        for item in items:
-            if long_cases.is_long(item.nodeid, listed):
-                item.add_marker("verify")
-
-
 def pytest_collection_finish() -> None:
     gc.freeze()  # or each full collection in a test searches thousands of collected cases and their modules
-
-
-def _mark_combinations(items: list[pytest.Item]) -> None:
-    """Of tests with the mark ``each_value``, leave all but a few combinations to `make verify`."""
-    tests: dict[str, dict[str, dict[str, str]]] = defaultdict(dict)
-    marked = [item for item in items if item.get_closest_marker("each_value")]
-    for item in marked:
-        if not item.get_closest_marker("verify"):
-            parameters: dict[str, object] = item.callspec.params  # type: ignore[attr-defined]  # a function has it
-            values = {name: repr(value) for name, value in parameters.items()}
-            tests[item.nodeid.partition("[")[0]][item.nodeid] = values
-    ordinary = {name for combinations in tests.values() for name in few(combinations)}
-    for item in marked:
-        if item.nodeid not in ordinary:
-            item.add_marker("verify")
 
 
 @pytest.fixture(autouse=True)

@@ -1,6 +1,6 @@
-"""Divides the tests between ``make test`` and ``make test-rest``. Every test belongs to exactly one part.
+"""Decides which make target runs a test, from its markers and ``tests/slow_cases.txt``.
 
-To write ``tests/slow_cases.txt`` anew, run this on a quiet machine:
+To write that list's section ``[slow]`` anew, run this on a quiet machine:
 
     pytest -n 2 --durations=0 --durations-min=0 > build/test.log
     python -m tests.support.parts build/test.log
@@ -9,11 +9,12 @@ To write ``tests/slow_cases.txt`` anew, run this on a quiet machine:
 import argparse
 import re
 from collections import Counter, defaultdict
-from pathlib import Path
+from functools import cache
+from pathlib import Path, PurePosixPath
 
 import pytest
 
-from . import long_cases
+from .combinations import few
 from .processes import ROOT
 
 PARTS = EVERYDAY, SIMULATED, REAL = "everyday", "simulated", "real"
@@ -21,12 +22,9 @@ PARTS = EVERYDAY, SIMULATED, REAL = "everyday", "simulated", "real"
 LIST = ROOT / "tests" / "slow_cases.txt"
 UNCOVERED = pytest.StashKey()
 """The files of this run that test the library, but have no everyday case."""
+STALE = pytest.StashKey()
+"""The handwritten lines of the list that name nothing among the cases of this run."""
 
-TOOLING = (
-    *("tests/availability/", "tests/bench/benchmarks/", "tests/compat/", "tests/deploy/", "tests/docs/"),
-    *("tests/fuzz/", "tests/mutation/", "tests/release/"),
-)
-"""Tests of the repository's tools and documents. A typical change does not affect them."""
 ALWAYS = ("tests/test_architecture.py", "tests/test_counters.py")
 """Slow, but almost any change can break them."""
 CORE = ("tests/overlay/", "tests/detection/", "tests/consensus/", "tests/protocol/", "tests/simulation/")
@@ -39,10 +37,59 @@ SECONDS_PER_FILE = 1.2
 _PLANTED = re.compile(r"planted|check_finds|bug")
 
 
-def part_of(item, listed):
-    if item.nodeid.startswith(TOOLING):
+def parse(text):
+    """Return for each section whether it takes or exempts each name."""
+    sections = {}
+    for line in text.splitlines():
+        if heading := re.fullmatch(r"\[(\w+)\]", line):
+            section = sections[heading[1]] = {}
+        elif line.strip() and not line.startswith("#"):
+            section[line.removeprefix("!")] = not line.startswith("!")
+    return sections
+
+
+SECTIONS = parse(LIST.read_text(encoding="utf-8"))
+
+
+def names_of(case):
+    """Return the names that cover a case, the narrowest first: itself, its test, its file and its folders."""
+    file = case.partition("::")[0]
+    return case, case.partition("[")[0], file, *_list_folders(file)
+
+
+@cache
+def _list_folders(file):
+    return [str(folder) for folder in PurePosixPath(file).parents]
+
+
+def covers(section, case):
+    return next((section[name] for name in names_of(case) if name in section), False)
+
+
+def find_stale(names, cases):
+    """Return the names that cover nothing. Of a file without collected cases, only its existence counts."""
+    known = {name for case in cases for name in names_of(case)}
+    files = {name: name.partition("::")[0] for name in names if name not in known}
+    return [name for name, file in files.items() if file in known or not (ROOT / file).exists()]
+
+
+def find_long(items, *, with_list):
+    """Yield the items that are left to ``make verify``, beside those that have its marker already."""
+    tests = defaultdict(dict)
+    for item in items:
+        if item.get_closest_marker("each_value") and not item.get_closest_marker("verify"):
+            values = {name: repr(value) for name, value in item.callspec.params.items()}
+            tests[item.nodeid.partition("[")[0]][item.nodeid] = values
+    spare = {case for combinations in tests.values() for case in combinations.keys() - few(combinations)}
+    for item in items:
+        if item.nodeid in spare or (with_list and covers(SECTIONS["long"], item.nodeid)):
+            yield item
+
+
+def part_of(item):
+    if covers(SECTIONS["tools"], item.nodeid):
         return REAL
-    if not long_cases.is_long(item.nodeid, listed):
+    if not covers(SECTIONS["slow"], item.nodeid):
         return EVERYDAY
     is_virtual = hasattr(item.function, "rapid_seeds") or item.nodeid.startswith(CORE + WORLDS)
     starts_processes = {"run_python", "run_command", "subprocess"} & set(vars(item.module))
@@ -51,20 +98,24 @@ def part_of(item, listed):
 
 def pytest_addoption(parser):
     parser.addoption("--part", action="append", choices=PARTS, help="run only this part; repeatable")
+    parser.addoption("--with-long", action="store_true", help="also run [long] of tests/slow_cases.txt")
 
 
 def pytest_ignore_collect(collection_path, config):
     """Do not import the tests of tools where none of them would run."""
     if REAL not in (config.getoption("part") or PARTS):
-        return any(collection_path == ROOT / folder for folder in TOOLING) or None
+        return any(collection_path == ROOT / folder for folder in SECTIONS["tools"]) or None
     return None
 
 
-@pytest.hookimpl(trylast=True)
+@pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config, items):
-    listed = long_cases.parse(LIST.read_text(encoding="utf-8"))
-    parts = {item: part_of(item, listed) for item in items}
-    files = {item.path for item in items if not item.nodeid.startswith(TOOLING)}
+    config.stash[STALE] = find_stale([*SECTIONS["long"], *SECTIONS["tools"]], [one.nodeid for one in items])
+    for item in find_long(items, with_list=not config.getoption("with_long")):
+        item.add_marker("verify")
+    yield  # pytest selects by marker and keyword
+    parts = {item: part_of(item) for item in items}
+    files = {item.path for item in items if not covers(SECTIONS["tools"], item.nodeid)}
     config.stash[UNCOVERED] = files - {item.path for item in items if parts[item] == EVERYDAY}
     if chosen := config.getoption("part"):
         config.hook.pytest_deselected(items=[item for item in items if parts[item] not in chosen])
@@ -93,8 +144,8 @@ def propose(log):
     """Yield the lines of the list, from the durations in the output of pytest."""
     files = defaultdict(lambda: defaultdict(Counter))
     for seconds, case in re.findall(r"^([\d.]+)s (?:setup|call|teardown) +(.+)$", log, re.MULTILINE):
-        if not case.startswith(TOOLING + ALWAYS):
-            _, test, file = long_cases.names_of(case)
+        if not (case.startswith(ALWAYS) or covers(SECTIONS["tools"], case)):
+            _, test, file, *_ = names_of(case)
             files[file][test][case] += float(seconds)
     for _, tests in sorted(files.items()):
         kept = choose(tests)
@@ -106,6 +157,6 @@ def propose(log):
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("log", type=Path)
-    heading = "# Written by tests/support/parts.py: cases that `make test` leaves to `make test-rest`."
     lines = propose(parser.parse_args().log.read_text(encoding="utf-8"))
-    LIST.write_text("\n".join([heading, *lines, ""]), encoding="utf-8")
+    kept = re.match(r"(?s).*\n\[slow\]\n#[^\n]*", LIST.read_text(encoding="utf-8"))[0]
+    LIST.write_text("\n".join([kept, *lines, ""]), encoding="utf-8")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from . import long_cases, parts
+from . import parts
 from .processes import ROOT, run_python
 
 
@@ -16,8 +16,29 @@ def test_a_file_keeps_its_fast_cases_and_one_case_of_each_test_that_fits():
     kept = {"a::fast": 0.01, "a::one[1]": 0.3, "a::other": parts.SECONDS_PER_FILE - 0.4, "b::slow[1]": 8}
     moved = {"a::one[2]": 0.4, "a::one[3]": 0.4, "a::planted": 0.2, "b::slow[2]": 9}
     log = "".join(f"{seconds:.2f}s call     {case}\n" for case, seconds in (kept | moved).items())
-    listed = long_cases.parse("\n".join(parts.propose(log)))
-    assert [case for case in kept | moved if long_cases.is_long(case, listed)] == list(moved)
+    listed = parts.parse("\n".join(["[slow]", *parts.propose(log)]))["slow"]
+    assert [case for case in kept | moved if parts.covers(listed, case)] == list(moved)
+
+
+def test_every_handwritten_line_of_the_list_names_a_test(pytestconfig):
+    """A stale line with ``!`` would leave a promise without its quick case."""
+    if pytestconfig.getoption("lf", False) or any("::" in argument for argument in pytestconfig.args):
+        pytest.skip("files were collected in part")
+    assert pytestconfig.stash[parts.STALE] == []
+
+
+def test_the_narrowest_line_of_a_section_decides():
+    listed = parts.parse("# why\n[long]\n\na.py\n!a.py::kept\na.py::kept[2]\nb.py::one\nd\n[slow]\nc.py")
+    taken = ["a.py::any", "a.py::kept[2]", "b.py::one[x]", "d/e/f.py::any"]
+    cases = [*taken, "a.py::kept[1]", "b.py::one_more", "c.py::one", "de/f.py::any"]
+    assert [case for case in cases if parts.covers(listed["long"], case)] == taken
+
+
+def test_a_lost_folder_file_test_or_case_is_stale():
+    here = "tests/support/test_parts.py"
+    lost = ["tests/gone", "tests/gone.py::a", f"{here}::gone", f"{here}::a[gone]"]
+    listed = [*lost, "tests/docs", here, f"{here}::a", f"{here}::a[1]", "tests/test_log.py::not_collected"]
+    assert parts.find_stale(listed, [f"{here}::a[1]"]) == lost
 
 
 def test_the_parts_together_run_each_test_once():
