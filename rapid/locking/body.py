@@ -7,13 +7,15 @@ from logging import WARNING
 from typing import TYPE_CHECKING
 
 from rapid.log import log
-from rapid.work.guard import Guard, Watch
+from rapid.work.guard import Guard
+from rapid.work.job import PATIENCE, choose_handoff_timeout
 from rapid.work.state import END_BEFORE
 
 if TYPE_CHECKING:
     from rapid.locking.claims import Claim, HeldLock
     from rapid.locking.service import Service
     from rapid.work.steps import Task
+    from rapid.work.watch import Watch
 
 
 class Body:
@@ -21,6 +23,8 @@ class Body:
 
     The task is the application's and lives on, so the exit takes the cancellations back, as a timeout does.
     """
+
+    _limit: asyncio.TimerHandle | None = None
 
     def __init__(self, service: Service, claim: Claim, held: HeldLock, *, cancel_tasks: bool) -> None:
         self._service = service
@@ -32,7 +36,7 @@ class Body:
     async def __aenter__(self) -> None:
         task = asyncio.current_task()
         assert task is not None, "the wait for the lock has needed a task"
-        guard = Guard(self._held, self, cancel_tasks=self._cancel_tasks)
+        guard = Guard(self._held, self, cancel_tasks=self._cancel_tasks, is_lock=True)
         self._running, self._others = (guard, guard.enter(task)), task.cancelling()
         task.add_done_callback(self._report_orphan)
 
@@ -41,17 +45,21 @@ class Body:
         assert self._running is not None, "it was entered"
         (guard, watch), self._running = self._running, None
         guard.leave(watch)
+        if self._limit is not None:
+            self._limit.cancel()
+        if self._held.stop.is_set():  # perhaps so recently that check() has not seen it
+            guard.stop()
         watch.task.remove_done_callback(self._report_orphan)
         for _ in range(min(watch.cancellations, watch.task.cancelling() - self._others)):
             watch.task.uncancel()
         interruption = None
         try:
-            while kind is not GeneratorExit and (tasks := guard.end_tasks()):
+            while kind is not GeneratorExit and (ends := guard.end_tasks()):
                 try:
-                    await asyncio.wait(tasks)
+                    await asyncio.wait(ends)
                 except asyncio.CancelledError as error:  # it hurries the tasks, but must not free the lock
                     interruption = error
-                    for task in tasks:
+                    for task in guard.list_work():
                         task.cancel()
         finally:
             guard.close()
@@ -66,7 +74,15 @@ class Body:
             guard, watch = self._running
             if not watch.is_cancelled:
                 guard.stop()
-                guard.cancel(watch)
+                watch.cancel()
+                seconds = self.duration + PATIENCE
+                self._limit = watch.task.get_loop().call_later(seconds, self._give_up, guard, seconds)
+
+    def _give_up(self, guard: Guard, seconds: float) -> None:
+        """Release the lock of a cancelled body that does not end. Its lease may be renewed for ever."""
+        self._service.claims.release(self._claim)
+        self.report_overrun()
+        guard.give_up(seconds)
 
     def _report_orphan(self, task: Task) -> None:
         """Warn that the body runs in another task, as after ``wait_for(stack.enter_async_context(...))``."""
@@ -90,6 +106,10 @@ class Body:
     def margin(self) -> float:
         return END_BEFORE * self.duration
 
+    @property
+    def patience(self) -> float:
+        return choose_handoff_timeout(None, self.duration)
+
     def lapse(self) -> None:
         self._held.stop.set()  # it stays set after a renewal
         self.check()
@@ -99,4 +119,10 @@ class Body:
 
     def report_stray(self, task: Task, created_at: str) -> None:
         if self._held.stop.is_set():  # many bodies start a task that needs no lock
-            self._service.report_stray(self._claim, task, created_at)
+            self._service.tasks.strayed(self._claim.name, task, created_at)
+
+    def report_survivor(self, task: Task, created_at: str, seconds: float) -> None:
+        self._service.tasks.survived(self._claim.name, task, created_at, seconds)
+
+    def report_late_task(self, task: Task, created_at: str) -> None:
+        self._service.tasks.came_late(self._claim.name, task, created_at)

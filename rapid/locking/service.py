@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import Context
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from rapid.arguments import require_whole
 from rapid.concurrency.futures import uncancellable_future
@@ -27,8 +27,8 @@ from rapid.runtime.services.survey import LOCKS_PREFIX, LockBlock, serve_lock_su
 from rapid.views.lock_status import LockStatus
 from rapid.views.view import Evicted, OtherClusterFound, RejoinFailed, ViewChange, ViewGap
 from rapid.views.work_status import SAMPLE, WorkStatus
-from rapid.work.reporter import report_stray
 from rapid.work.singleton import singleton
+from rapid.work.task_reporter import TaskReporter
 
 if TYPE_CHECKING:
     from rapid import Changes
@@ -45,12 +45,13 @@ _ENDED = "the rapid.locks context has ended"
 class Service(LockBlock):
     """One block. To its member it is work that keeps the lease, and has no items to hand off."""
 
-    _is_entered = _has_strays = False
+    _is_entered = False
     _views: Views | None = None
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         self._cluster, self._name = cluster, _check_name(name, 100)
         self.services = services_of(cluster)
+        self.tasks = TaskReporter(self.services, f"locks {self._name!r}")
         self._started: Future[None] = uncancellable_future()
         self._ended: Future[None] = uncancellable_future()
 
@@ -101,13 +102,6 @@ class Service(LockBlock):
             if self.services.is_mine:  # a forked child holds nothing
                 changed.clear()
                 changed.wait(self.claims.release(claim))
-
-    def report_stray(self, claim: Claim, task: asyncio.Task[Any], created_at: str) -> None:
-        """Count a task that goes on after its lock was lost, and warn of the block's first one."""
-        self.services.count("exclusive_stray_tasks")
-        if not self._has_strays:
-            self._has_strays = True
-            report_stray(f"locks {self._name!r}", claim.name, task, created_at)
 
     def retire(self) -> Future[None]:
         """Begin to end. The future is done when all holders have stopped."""

@@ -9,11 +9,14 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Callable, Coroutine
-from typing import Any, Protocol
+from contextvars import Context
+from typing import Any
 
 from rapid.runtime.services.lease import Lease
 from rapid.work import steps
+from rapid.work.leftovers import Leftovers
 from rapid.work.steps import Result, Step, Task, guards
+from rapid.work.watch import Owner, Watch
 
 UNWINDING_TURNS = 32
 """Turns of the event loop that cancelled work gets beyond its deadline. Each task group needs three."""
@@ -23,79 +26,22 @@ LONGEST_PAUSE = 1.0
 """Seconds between the further cancellations of a task that swallows them all. Each gives it a step."""
 
 
-class Owner(Protocol):
-    """The term or lock whose work a guard watches."""
-
-    @property
-    def duration(self) -> float:
-        """The seconds of a whole lease."""
-
-    @property
-    def margin(self) -> float:
-        """The seconds that the work gets to end, when it learns too late that its lease is over."""
-
-    def lapse(self) -> None:
-        """Call :meth:`Guard.stop` and cancel the work's functions, because the lease is over."""
-
-    def report_overrun(self) -> None: ...
-
-    def report_stray(self, task: Task, created_at: str) -> None: ...
-
-
-class Watch:
-    """What a guard knows of one task. The defaults are in the class, because each call makes a watch."""
-
-    is_function: bool = False
-    must_end: bool = False
-    """Whether it ends with the work, even if no cancellation reaches it then."""
-    created_at: str = "unknown"
-    group: asyncio.TaskGroup | None = None
-    function: Watch | None = None
-    """The function that has created it directly."""
-    requests: int = 0
-    """The ``cancelling()`` of a function, as far as the guard has seen the requests."""
-    is_clean_up: bool = False
-    """Whether a clean-up has created it, as for ``asyncio.shield()``."""
-    handled_before: BaseException | None = None
-    is_cancelled: bool = False
-    is_ahead: bool = False
-    """Whether the guard has cancelled it before its parent could, which must not interrupt its clean-up."""
-    cancellations: int = 0
-    """How often the guard has cancelled it."""
-    has_heard: bool = False
-    """Whether it has taken a step since it was last cancelled."""
-    swallowed: int = 0
-    """How many cancellations it was found to have swallowed."""
-    held_step: Step | None = None
-
-    def __init__(self, task: Task) -> None:
-        self.task = task
-
-    @property
-    def is_cleaning_up(self) -> bool:
-        # what looks like a clean-up after two swallowed cancellations is the pause of a retry loop
-        return self.swallowed < 2 and steps.is_cleaning_up(self.task.get_coro(), self.handled_before)
-
-    @property
-    def steps_in_clean_up(self) -> bool:
-        """The same for a task that is in the middle of a step. Its clean-up may handle errors of its own."""
-        error = sys.exception()
-        is_handling = error is not None and error is not self.handled_before
-        return is_handling and (self.has_heard or steps.is_cancellation(error, self.handled_before))
-
-
 class Guard:
     """Watches the functions that run under one lease, and all tasks that they start.
 
     The *work* is the functions, and those of the tasks that the work cancels. Once the lease is over, work
     that is not cleaning up is cancelled before each step, and again whenever it swallows that. Other tasks
     are held, for one lease at most, because the cancellation may be on its way to them. When the work has
-    ended, the guard reports the remaining tasks as *strays*, and forgets them.
+    ended, or the owner's patience has, the guard closes. It reports the remaining tasks as *strays*, and
+    leaves them and all later ones to :class:`Leftovers`.
 
     Args:
         lease: The lease. A renewal does not revive a guard that has seen its end.
         owner: Takes the reports.
         cancel_tasks: Whether to cancel strays.
+        is_lock: Whether the function is the body of a lock. It borrows a task, such as that of a request,
+            whose connection may then inherit the context. So a later task is the work's only if the lock was
+            lost, and a timer of the body has created the task.
 
     Raises:
         StateError: The running event loop cannot be guarded.
@@ -106,14 +52,18 @@ class Guard:
     """Whether the rule is in force."""
     is_replaced = False
     """Whether the work starts anew under another guard, so that no renewal counts for this one."""
-    is_closed = is_cancelling = False
+    is_closed = is_gone = is_cancelling = False
     _is_ending = False
     """Whether the last function has ended."""
     _is_stopped = _insists = _has_overrun = _is_settling = _has_held_enough = _has_taps = False
+    _has_lapsed = False
     _deadline: asyncio.TimerHandle | None = None
     _hold_limit: asyncio.TimerHandle | None = None
+    _wait_limit: asyncio.TimerHandle | None = None
+    _leftovers: Leftovers | None = None
 
-    def __init__(self, lease: Lease, owner: Owner, *, cancel_tasks: bool) -> None:
+    def __init__(self, lease: Lease, owner: Owner, *, cancel_tasks: bool, is_lock: bool = False) -> None:
+        self.marks_timers = is_lock
         self._lease = lease
         self._owner = owner
         self._cancel_tasks = cancel_tasks
@@ -121,10 +71,11 @@ class Guard:
         steps.intercept_steps(self._loop)
         self._work: dict[Task, Watch] = {}
         self._others: dict[Task, Watch] = {}
+        self._waits: dict[Task, asyncio.Future[None]] = {}
 
     @property
     def allows_eager_start(self) -> bool:
-        return self.is_closed or (not (self.is_over or self._is_ending) and self._lease.valid)
+        return self.is_gone or (not (self.is_over or self._is_ending) and self._lease.valid)
 
     @property
     def has_tasks(self) -> bool:
@@ -141,18 +92,12 @@ class Guard:
         return watch
 
     def leave(self, watch: Watch) -> None:
-        # not by a token: locks may be released in any order, and a dropped coroutine ends in any context
-        found = guards.get()
-        guards.set(() if found == (self,) else tuple(guard for guard in found if guard is not self))
+        steps.drop_guard(self)
         self._work.pop(watch.task, None)
         if self._has_taps:
             steps.untap(watch.task, self)
         if self.is_over:
             self._settle_soon()
-
-    def cancel(self, watch: Watch) -> None:
-        watch.is_cancelled, watch.has_heard = True, False
-        watch.cancellations += watch.task.cancel()
 
     def stop(self, *, insists: bool = False) -> None:
         """Take note that the functions are about to be cancelled. They have until the end of the lease.
@@ -171,25 +116,64 @@ class Guard:
     def list_work(self) -> list[Task]:
         return [task for task in self._work if not task.done()]
 
-    def end_tasks(self) -> list[Task]:
-        """Cancel the tasks that must end with the functions, which have ended. Return the remaining work."""
+    def expect_end(self, task: Task) -> asyncio.Future[None]:
+        """Return a future that is done when a task of the work is, or when the guard gives up on the task."""
+        if (ended := self._waits.get(task)) is None:
+            ended = self._loop.create_future()
+            if self.is_closed:
+                ended.set_result(None)
+                return ended
+            self._waits[task] = ended
+            task.add_done_callback(self._end_wait)
+            if self._wait_limit is None:
+                seconds = self._owner.patience
+                self._wait_limit = self._loop.call_later(seconds, self.give_up, seconds)
+        return ended
+
+    def expect_work(self) -> list[asyncio.Future[None]]:
+        """Return the result of :meth:`expect_end` for each task of the work."""
+        return [self.expect_end(task) for task in self.list_work()]
+
+    def end_tasks(self) -> list[asyncio.Future[None]]:
+        """Cancel the tasks that must end with the functions, which have ended. Then :meth:`expect_work`."""
         self._is_ending = True
         if self._others:
             self._adopt_due()
-        return self.list_work() if self._work else []
+        return self.expect_work() if self._work else []
 
     def close(self) -> None:
-        """Report the strays and let go of all tasks, because the work has ended."""
-        self.is_closed = self.is_over = True
-        for timer in filter(None, (self._deadline, self._hold_limit)):
+        """Report the strays and let go of them, because the work has ended."""
+        self.is_closed = self.is_over = self._is_ending = True
+        self.is_gone = self._leftovers is None and not self._has_late_tasks
+        for timer in filter(None, (self._deadline, self._hold_limit, self._wait_limit)):
             timer.cancel()
         for task in (*self._work, *self._others):
             steps.untap(task, self)
         strays, self._work, self._others = self._others, {}, {}
+        if self._loop.is_closed():
+            return
+        for task in tuple(self._waits):
+            self._end_wait(task)
         for task, watch in strays.items():
-            if not (task.done() or self._loop.is_closed()):
+            if not task.done():
+                if not self.is_gone:
+                    self._get_leftovers().let_go(task)
                 self._release(watch)
                 self._owner.report_stray(task, watch.created_at)
+
+    def give_up(self, waited: float) -> None:
+        """Close without the remaining work, which may still only clean up."""
+        due = [watch for watch in self._others.values() if watch.must_end and not watch.is_clean_up]
+        for watch in (*self._work.values(), *due):
+            if not watch.task.done():
+                steps.untap(watch.task, self)
+                self._get_leftovers().keep_cancelling(watch)
+                if self._others.pop(watch.task, None):
+                    watch.cancel()
+                    self._release(watch)
+                else:
+                    self._owner.report_survivor(watch.task, watch.created_at, waited)
+        self.close()
 
     def report_overrun(self) -> None:
         """Report once that the work has gone on without its lease."""
@@ -199,17 +183,22 @@ class Guard:
 
     # around each step
 
-    def watches(self, task: Task, *, is_being_created: bool) -> bool:
-        if task in self._work or task in self._others:
+    def watches(self, task: Task, context: Context, *, is_being_created: bool) -> bool:
+        if task in self._work or task in self._others or task in (self._leftovers or ()):
             return True
-        if self.is_closed or task.get_loop() is not self._loop:  # a context may travel to another loop
+        if self.is_gone or task.get_loop() is not self._loop:  # a context may travel to another loop
             return False
         creator = asyncio.current_task(self._loop) if is_being_created else None
         if creator is task:
             return True  # it has started eagerly, and its creator is about to show it
         parent = None if creator is None else self._work.get(creator) or self._others.get(creator)
         if parent is None and self._is_ending:
-            return False  # such as the next request on a connection
+            if self._is_late(context):
+                created_at = steps.find_creator()[0] if is_being_created else Watch.created_at
+                self._get_leftovers().add_late(task, creator, created_at)
+            else:  # such as the next request on a connection
+                self._get_leftovers().let_go(task)
+            return True
         watch = self._others[task] = Watch(task)
         watch.must_end = self._cancel_tasks
         self._tap(task)
@@ -226,16 +215,21 @@ class Guard:
 
     def admit(self, task: Task, step: Step) -> bool:
         if not self.is_over:
-            if self._lease.valid:
+            if not self._lease.valid:
+                self._lapse()
+            elif self._leftovers is None:
                 return True
-            self._lapse()
-        if not self.watches(task, is_being_created=False):
+        if not self.watches(task, step.context, is_being_created=False):
+            return True
+        if self._leftovers is not None and task in self._leftovers:
+            return self._leftovers.admit(task, step)
+        if not self.is_over:
             return True
         self._settle_soon()
         if (watch := self._work.get(task)) is not None:
             if not watch.is_cleaning_up:
                 # asyncio throws the error instead of the step. Timeouts and groups need a real cancellation
-                self.cancel(watch)
+                watch.cancel()
             return True
         watch = self._others[task]
         if (watch.is_clean_up and self._work) or (self._has_held_enough and not self._is_due(watch)):
@@ -263,7 +257,10 @@ class Guard:
                 self._repeat_if_swallowed(watch)
             elif not (self._is_stopped or watch.is_cleaning_up):  # the work has only interrupted it
                 watch.is_cancelled = watch.has_heard = False
-                self._others[task] = self._work.pop(task)
+                if self._is_ending:  # it may be about to finish
+                    self._loop.call_later(self._owner.margin, self._spare, watch)
+                else:
+                    self._others[task] = self._work.pop(task)
         if not (self.is_over or self._lease.valid):  # the step has outlasted the lease
             self._lapse()
             self.report_overrun()
@@ -312,7 +309,7 @@ class Guard:
                 self._adopt(watch)
                 watch.has_heard = watch.is_cleaning_up
                 if not watch.has_heard:
-                    self.cancel(watch)
+                    watch.cancel()
                     watch.is_ahead = True
 
     def _is_due(self, watch: Watch) -> bool:
@@ -330,10 +327,38 @@ class Guard:
             return False
         return function.task in self._work and function.task.cancelling() > function.requests
 
+    # tasks that the end of the work does not wait for
+
+    @property
+    def _has_late_tasks(self) -> bool:
+        return not self.marks_timers or self._is_stopped or self._has_lapsed
+
+    def _is_late(self, context: Context) -> bool:
+        """Return whether a task that is created in a context after the functions have ended is the work's."""
+        return self._has_late_tasks and (not self.marks_timers or self in context.get(steps.timers, ()))
+
+    def _get_leftovers(self) -> Leftovers:
+        if self._leftovers is None:
+            self._leftovers = Leftovers(self, self._owner, cancel_tasks=self._cancel_tasks)
+        return self._leftovers
+
+    def _end_wait(self, task: Task) -> None:
+        if (ended := self._waits.pop(task, None)) is not None:
+            task.remove_done_callback(self._end_wait)
+            ended.set_result(None)
+
+    def _spare(self, watch: Watch) -> None:
+        """Stop waiting for a task that has swallowed a cancellation, and need not end with the work."""
+        if not (watch.is_cancelled or self.is_over) and self._work.pop(watch.task, None):
+            steps.untap(watch.task, self)
+            self._get_leftovers().let_go(watch.task)
+            self._owner.report_survivor(watch.task, watch.created_at, self._owner.margin)
+            self._end_wait(watch.task)
+
     # without the lease
 
     def _lapse(self) -> None:
-        self.is_over = True
+        self.is_over = self._has_lapsed = True
         self._owner.lapse()
         self._settle_soon()
         self._repeat_all()
@@ -369,7 +394,7 @@ class Guard:
         self.report_overrun()
         if (excess := watch.swallowed - REPEATED_AT_ONCE) <= 0:
             # at once, because wait_for() of Python 3.11 drops any cancellation that comes with its result
-            self.cancel(watch)
+            watch.cancel()
         else:
             seconds = min(SHORTEST_PAUSE * 2 ** min(excess, 16), LONGEST_PAUSE)
             self._loop.call_later(seconds, self._repeat_later, watch, watch.cancellations)
@@ -377,7 +402,7 @@ class Guard:
     def _repeat_later(self, watch: Watch, cancellations: int) -> None:
         is_same = self._work.get(watch.task) is watch and watch.cancellations == cancellations
         if is_same and not watch.is_cleaning_up:
-            self.cancel(watch)
+            watch.cancel()
 
     def _settle_soon(self) -> None:
         if not (self._is_settling or self._loop.is_closed()):

@@ -18,6 +18,8 @@ MAX_RETRY_FACTOR = 32
 """The pause before a retry grows to this many times the first one."""
 HANDOFF_TIMEOUT = 10.0
 """The default ``handoff_timeout`` in seconds, unless the lease is longer."""
+PATIENCE = 30.0
+"""Seconds for which a block waits for cancelled work, beyond the time for which it may keep an item."""
 SUCCESSOR_GRACE = 1.0
 """Seconds for which the last owner waits for a member that may just have entered the block."""
 

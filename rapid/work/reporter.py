@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Iterable
 from logging import ERROR, WARNING
@@ -12,6 +11,7 @@ from rapid.log import log
 from rapid.runtime.services.lease_rules import embargo_time
 from rapid.runtime.services.survey import LOCKS_PREFIX
 from rapid.work.assignment import find_offers
+from rapid.work.task_reporter import TaskReporter
 
 if TYPE_CHECKING:
     from rapid.views.view import View
@@ -37,6 +37,7 @@ class Reporter:
         self._block = block
         self._name = str(block.job)
         self._services = block.services
+        self.tasks = TaskReporter(block.services, self._name)
         self._interval = min(CHECK_INTERVAL, block.job.hung_after / 4)
         self._unanswered = 0
         """Checks in a row that the event loop has not answered. A stopped process counts none."""
@@ -44,7 +45,6 @@ class Reporter:
         self._lasting: dict[str, int] = {}
         """For how many checks each problem has lasted."""
         self._checked: tuple[View | None, tuple[str, str, str]] = (None, ("", "", ""))
-        self._strayed = False
         self._reasons: set[str] = set()
         self._messages: Counter[str] = Counter()
 
@@ -193,12 +193,6 @@ class Reporter:
                 grace=job.grace,
             )
 
-    def strayed(self, item: object, task: asyncio.Task[Any], created_at: str) -> None:
-        self._services.count("exclusive_stray_tasks")
-        if not self._strayed:
-            self._strayed = True
-            report_stray(self._name, item, task, created_at)
-
     def _is_first(self, reason: str) -> bool:
         """Return whether a reason is new since the last check."""
         is_new = reason not in self._reasons
@@ -301,20 +295,6 @@ class Reporter:
         """Count a check, and return whether the problem has just outlasted the grace."""
         checks = self._lasting[problem] = self._lasting.get(problem, 0) + 1 if present else 0
         return checks == round(grace * CHECK_INTERVAL / self._interval)
-
-
-def report_stray(block: str, item: object, task: asyncio.Task[Any], created_at: str) -> None:
-    """Warn of a task that has taken a step without the lease of the work that started it."""
-    log.report(
-        WARNING,
-        "a task outlives the exclusive work that created it, and runs without a lease",
-        block=block,
-        item=str(item),
-        task=repr(task),
-        created_at=created_at,
-        remedy="await the task, or pass cancel_tasks=True; ignore this if the task is meant to outlive"
-        " the work",
-    )
 
 
 def _find_problems(block: BlockState[Any], view: View) -> tuple[str, str, str]:

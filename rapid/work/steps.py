@@ -2,7 +2,7 @@
 
 asyncio schedules every step with ``loop.call_soon(step, context=...)``, and a task inherits its context from
 its creator, also through callbacks. So the loop gets a ``call_soon`` that looks for guards in that context.
-The task factory and the coroutines stay as they are, and other callbacks cost one look-up.
+The task factory and the coroutines stay as they are, and other callbacks and timers cost one look-up.
 
 This module holds all that the guards assume of asyncio and anyio beyond their documentation.
 """
@@ -22,23 +22,30 @@ from typing import Any, Protocol, TypeVar, cast
 
 from rapid.errors import LeaseLost, StateError
 from rapid.log import log
+from rapid.work import greenlets
 
 Result = TypeVar("Result")
 Task = asyncio.Task[Any]
 
 _AWAITED = {CoroutineType: "cr_await", GeneratorType: "gi_yieldfrom", AsyncGeneratorType: "ag_await"}
+_FRAME = {CoroutineType: "cr_frame", GeneratorType: "gi_frame", AsyncGeneratorType: "ag_frame"}
 _PLUMBING = ("asyncio.tasks", "asyncio.taskgroups", "asyncio.base_events", "anyio.", "rapid.testing.engine.")
 """Modules that create tasks on behalf of their callers."""
+_ANYIO_BACKEND = "anyio._backends._asyncio"
 
 
 class StepGuard(Protocol):
     """Decides on the steps of the tasks that have it in their context."""
 
     is_closed: bool
+    is_gone: bool
+    """Whether it is closed, and has no interest in any further task."""
     is_cancelling: bool
     """Whether the running code passes on a cancellation of the work."""
+    marks_timers: bool
+    """Whether to put it into :data:`timers`."""
 
-    def watches(self, task: Task, *, is_being_created: bool) -> bool:
+    def watches(self, task: Task, context: Context, *, is_being_created: bool) -> bool:
         """Take note of a task, and return whether to be asked about its steps."""
 
     def admit(self, task: Task, step: Step) -> bool:
@@ -59,6 +66,15 @@ class StepGuard(Protocol):
 
 guards: ContextVar[tuple[StepGuard, ...]] = ContextVar("guards", default=())
 """The guards of the present task, the outermost first."""
+timers: ContextVar[tuple[StepGuard, ...]] = ContextVar("timers", default=())
+"""The guards whose work has set the timer from which the present context descends."""
+
+
+def drop_guard(guard: StepGuard) -> None:
+    """Remove a guard from the present context."""
+    # not by a token: locks may be released in any order, and a dropped coroutine ends in any context
+    found = guards.get()
+    guards.set(() if found == (guard,) else tuple(other for other in found if other is not guard))
 
 
 @contextmanager
@@ -87,34 +103,39 @@ def intercept_steps(loop: asyncio.AbstractEventLoop) -> None:
     Raises:
         StateError: This interpreter or loop was found to run tasks differently, so no guard would work.
     """
-    if (gate := vars(loop).get("_rapid_gate")) is None:
-        gate = vars(loop)["_rapid_gate"] = _Gate(loop)
-    if gate.problem:
+    if not hasattr(loop, "__dict__"):
+        problem = "its methods cannot be replaced"
+    else:
+        if (gate := vars(loop).get("_rapid_gate")) is None:
+            gate = vars(loop)["_rapid_gate"] = _Gate(loop)
+        problem = gate.problem
+    if problem:
         raise StateError(
             f"exclusive work cannot be guarded on {type(loop).__name__} of Python {sys.version.split()[0]}: "
-            f"{gate.problem}; use CPython with asyncio's event loop or uvloop"
+            f"{problem}; use CPython with asyncio's event loop or uvloop"
         )
 
 
 class _Gate:
-    """Replaces ``call_soon`` and ``create_task`` of one loop."""
+    """Replaces the methods with which one loop schedules callbacks and creates tasks."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._call_soon, self._create_task = loop.call_soon, loop.create_task
         vars(loop).update(call_soon=self.call_soon, create_task=self.create_task)
+        vars(loop).update(call_at=_mark_timers(loop.call_at), call_later=_mark_timers(loop.call_later))
         self.problem = ""
         probe, context = _Probe(), copy_context()
         context.run(guards.set, (cast("StepGuard", probe),))
         self._probing = start_task(loop, self._check(probe), context)
 
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> Any:
-        if context is not None and (found := context.get(guards)) and (found[1:] or not found[0].is_closed):
+        if context is not None and (found := context.get(guards)) and (found[1:] or not found[0].is_gone):
             task: Any = getattr(callback, "__self__", None)
             # the methods that take a step are hidden, unlike `task.cancel`
             if hasattr(task, "uncancel") and not hasattr(task, getattr(callback, "__name__", "")):
                 # only a wake-up has an argument: the future that was awaited
-                watching = [guard for guard in found if guard.watches(task, is_being_created=not args)]
+                watching = [one for one in found if one.watches(task, context, is_being_created=not args)]
                 if watching:
                     callback = Step(task, callback, context, watching)
             else:  # the callback of a cancelled future may cancel a task, or start one to abort a query
@@ -127,9 +148,9 @@ class _Gate:
         """Show the guards a task that starts eagerly, because its first step passes no ``call_soon``."""
         if self._loop.get_task_factory() is None and not options.get("eager_start"):
             return self._create_task(coro, **options)
-        context = options.get("context")
-        found = guards.get() if context is None else context.get(guards)
-        if not found:
+        if (context := options.get("context")) is None:
+            context = copy_context()
+        if not (found := context.get(guards)):
             return self._create_task(coro, **options)
         if not asyncio.iscoroutine(coro) or all(guard.allows_eager_start for guard in found):
             task: Task = self._create_task(coro, **options)
@@ -137,7 +158,7 @@ class _Gate:
             task = _create_lazily(self._loop, self._create_task, coro, **options)
         if not task.done():
             for guard in found:
-                guard.watches(task, is_being_created=True)
+                guard.watches(task, context, is_being_created=True)
         return task
 
     async def _check(self, probe: _Probe) -> None:
@@ -145,6 +166,9 @@ class _Gate:
         task, before = asyncio.current_task(), probe.steps
         future: Any = self._loop.create_future()
         assert task is not None, "this is a task"
+        tap(task, cast("StepGuard", probe))
+        untap(task, cast("StepGuard", probe))
+        _find_aborting_host(asyncio.TaskGroup())
         await asyncio.sleep(0)
         future.cancel = lambda msg=None: future.done() or future.set_result(None)
         self._loop.call_soon(task.cancel)
@@ -158,17 +182,30 @@ class _Gate:
             self.problem = "a coroutine does not show which exception it handles"
 
 
+def _mark_timers(schedule: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap ``call_at`` or ``call_later``, so that the context of a timer tells whose it is."""
+
+    def call(*args: Any, context: Context | None = None, **options: Any) -> Any:
+        found = guards.get() if context is None else ()
+        if found and (marking := tuple(one for one in found if one.marks_timers and not one.is_closed)):
+            context = copy_context()
+            context.run(timers.set, marking)
+        return schedule(*args, context=context, **options)
+
+    return call
+
+
 class Step:
     """One step of a task. Like the step itself, it names the task for asyncio's debug mode."""
 
-    __slots__ = ("__self__", "_args", "_callback", "_context", "_guards")
+    __slots__ = ("__self__", "_args", "_callback", "_guards", "context")
 
     def __init__(
         self, task: Task, callback: Callable[..., object], context: Context, guards: list[StepGuard]
     ) -> None:
         self.__self__ = task
         self._callback = callback
-        self._context = context
+        self.context = context
         self._guards = guards
 
     def __call__(self, *args: Any) -> None:
@@ -177,14 +214,17 @@ class Step:
             if not guard.admit(task, self):
                 return
         try:
-            self._callback(*args)
+            if task.cancelling():
+                greenlets.run_step(task, self._callback, *args)
+            else:
+                self._callback(*args)
         finally:
             for guard in self._guards:
                 guard.review(task)
 
     def retry(self) -> None:
         """Schedule the step again, past all of its guards."""
-        self.__self__.get_loop().call_soon(self._callback, *self._args, context=self._context)
+        self.__self__.get_loop().call_soon(self._callback, *self._args, context=self.context)
 
 
 class _Tap:
@@ -204,7 +244,11 @@ class _Tap:
 def tap(task: Any, guard: StepGuard) -> None:
     """Have the cancellations of a task pass a guard, until :func:`untap`."""
     if not isinstance(found := task.cancel, _Tap):
-        found = task.cancel = _Tap(task)
+        try:
+            found = task.cancel = _Tap(task)
+        except AttributeError:
+            _report_unknown_asyncio(f"cancel() of a {type(task).__name__} cannot be replaced")
+            return
     found.guards[guard] = None
 
 
@@ -220,9 +264,9 @@ class _Probe:
 
     steps = 0
     allows_eager_start = True
-    is_closed = is_cancelling = False
+    is_closed = is_gone = is_cancelling = marks_timers = False
 
-    def watches(self, task: Task, *, is_being_created: bool) -> bool:
+    def watches(self, task: Task, context: Context, *, is_being_created: bool) -> bool:
         return True
 
     def admit(self, task: Task, step: Step) -> bool:
@@ -277,6 +321,8 @@ def find_creator() -> tuple[str, asyncio.TaskGroup | None]:
     while frame.f_back and frame.f_globals.get("__name__", "").startswith((__name__, *_PLUMBING)):
         if frame.f_globals["__name__"] == "asyncio.taskgroups":
             group = frame.f_locals.get("self")
+        elif frame.f_globals["__name__"].startswith("anyio.") and _ANYIO_BACKEND not in sys.modules:
+            _report_unknown_anyio(f"it has no module {_ANYIO_BACKEND}")
         frame = frame.f_back
     if frame.f_globals.get("__name__") in ("asyncio.events", "asyncio.runners") or not frame.f_back:
         return "a callback or a thread", group
@@ -305,23 +351,38 @@ def is_cleaning_up(coroutine: object, before: BaseException | None = None) -> bo
     ``sys.exception()`` answers that only from the inside. The garbage collector gets the same exception as
     the last thing that a coroutine refers to, after those of any handlers around it.
     """
-    link: Any = coroutine
-    while link is not None:
-        while isinstance(link, _Deferred):
-            link = link.coroutine
+    for link in _follow_awaits(coroutine):
         referents = gc.get_referents(link)
-        if (awaited := _AWAITED.get(type(link))) is None:  # a wrapper, as that of `__await__` or `anext`
-            inner = next((one for one in referents if type(one) in _AWAITED), None)
-            link = getattr(link, "cr_await", None) if inner is None else inner
-            continue
         handles_an_error = bool(referents) and isinstance(referents[-1], BaseException)
         # a task group that is cancelled while it waits keeps the error in a variable, and raises it later
         name = link.__qualname__
         is_exit = name.endswith("__aexit__") or name.startswith("TaskGroup.")  # it may call a helper for that
         if (handles_an_error or is_exit) and any(is_cancellation(one, before) for one in referents):
             return True
-        link = getattr(link, awaited)
     return False
+
+
+def find_position(task: Task) -> str:
+    """Return the file, line and function of each await of a suspended task, without the plumbing."""
+    awaits = []
+    for link in _follow_awaits(task.get_coro()):
+        frame = getattr(link, _FRAME[type(link)])
+        if frame and not frame.f_globals.get("__name__", "").startswith(("asyncio.", "rapid.work.")):
+            awaits.append(f"{frame.f_code.co_filename}:{frame.f_lineno} in {link.__qualname__}")
+    return " > ".join(awaits) or "unknown"
+
+
+def _follow_awaits(link: Any) -> Iterator[Any]:
+    """Yield a suspended coroutine, then the one that it awaits, and so on."""
+    while link is not None:
+        while isinstance(link, _Deferred):
+            link = link.coroutine
+        if (awaited := _AWAITED.get(type(link))) is None:  # a wrapper, as that of `__await__` or `anext`
+            inner = next((one for one in gc.get_referents(link) if type(one) in _AWAITED), None)
+            link = getattr(link, "cr_await", None) if inner is None else inner
+        else:
+            yield link
+            link = getattr(link, awaited)
 
 
 def _finds_clean_up() -> bool:
@@ -344,9 +405,9 @@ def find_cancelling_hosts(task: Task, group: Any) -> Iterator[Task]:
 
     asyncio does so only once, perhaps for an earlier error. anyio spares a task that is shielded or due.
     """
-    if getattr(group, "_aborting", False):
-        yield group._parent_task
-    if (backend := sys.modules.get("anyio._backends._asyncio")) is None:
+    if group is not None and (host := _find_aborting_host(group)) is not None:
+        yield host
+    if (backend := sys.modules.get(_ANYIO_BACKEND)) is None:
         return
     try:
         state = backend._task_states.get(task)
@@ -357,6 +418,24 @@ def find_cancelling_hosts(task: Task, group: Any) -> Iterator[Task]:
             scope = scope._parent_scope
     except AttributeError as error:
         _report_unknown_anyio(str(error))
+
+
+def _find_aborting_host(group: Any) -> Task | None:
+    try:
+        host: Task | None = group._parent_task
+        return host if group._aborting else None
+    except AttributeError as error:
+        _report_unknown_asyncio(str(error))
+        return None
+
+
+@cache
+def _report_unknown_asyncio(reason: str) -> None:
+    log.report(
+        WARNING,
+        "the tasks of this asyncio cannot be fully guarded: they may take a step without a lease",
+        reason=reason,
+    )
 
 
 @cache

@@ -15,7 +15,7 @@ from rapid.runtime.services.clock import clock
 from rapid.runtime.services.lease import Lease, current
 from rapid.views.hashing import Key
 from rapid.work.guard import Guard
-from rapid.work.job import MAX_RETRY_FACTOR, retry_pause
+from rapid.work.job import MAX_RETRY_FACTOR, PATIENCE, retry_pause
 from rapid.work.origin import Origin, find_origin
 from rapid.work.steps import Result, Task, start_task
 
@@ -26,6 +26,9 @@ if TYPE_CHECKING:
     from rapid.views.view import View
     from rapid.work.reporter import Reporter
     from rapid.work.state import BlockState
+
+End = asyncio.Future[Any]
+"""Done when a task is, or when its guard has given up on it."""
 
 
 class Term(Generic[Key]):
@@ -42,7 +45,7 @@ class Term(Generic[Key]):
         fail: Callable[[Exception], None],
         item: Key,
         saved: bytes | None,
-        earlier: list[Task],
+        earlier: list[End],
     ) -> None:
         self.block = block
         self.reporter = reporter
@@ -78,6 +81,8 @@ class Term(Generic[Key]):
         self._earlier = earlier
         """The unfinished tasks of the item's previous term on this member."""
         self._guard: Guard | None = None
+        self._guarded: dict[Task, Guard] = {}
+        """Those of ``tasks`` that are in a function of the application, each with its guard."""
         self._overdue: asyncio.TimerHandle | None = None
 
     @property
@@ -92,12 +97,14 @@ class Term(Generic[Key]):
                 return -inf
             return self.block.ownership.until if self.loss is None else self.loss.until
 
-    def unfinished(self) -> list[Task]:
-        """Return the tasks that still work on the item, including those of earlier terms."""
-        return [task for task in (*self._earlier, *self.tasks) if not task.done()]
+    def unfinished(self) -> list[End]:
+        """Return the ends of the tasks that still work on the item, including those of earlier terms."""
+        guarded = self._guarded
+        ends = [guarded[task].expect_end(task) if task in guarded else task for task in self.tasks]
+        return [end for end in (*self._earlier, *ends) if not end.done()]
 
-    def finish(self) -> list[Task]:
-        """Return the tasks that must end before another member may begin.
+    def finish(self) -> list[End]:
+        """Return the ends of the tasks that must end before another member may begin.
 
         Once the functions have ended, these are their tasks under ``cancel_tasks``, which this cancels.
         """
@@ -116,7 +123,7 @@ class Term(Generic[Key]):
             if not guard.is_closed:
                 self.tasks[self.spawn(_retire(guard))] = True
         self.started, self.token = True, self.block.token
-        self.spawn(self._work(self.unfinished()))
+        self.spawn(self._work([end for end in (*self._earlier, *self.tasks) if not end.done()]))
 
     def spawn(self, coroutine: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         """Run a coroutine as a task that :meth:`interrupt` cancels."""
@@ -137,7 +144,7 @@ class Term(Generic[Key]):
         assert task is not None, "each function has a task"
         if self._guard is None or self._guard.is_over:
             self._guard = Guard(self.lease, self, cancel_tasks=self.block.job.cancel_tasks)
-        guard = self._guard
+        guard = self._guarded[task] = self._guard
         watch = guard.enter(task)
         self.block.loop.call_soon(guard.review_first_step)
         try:
@@ -151,6 +158,7 @@ class Term(Generic[Key]):
             return result
         finally:
             guard.leave(watch)
+            del self._guarded[task]
             origin = None  # no move waits for the tasks that the handler has left behind
 
     def lose(self, loss: Loss) -> None:
@@ -177,7 +185,7 @@ class Term(Generic[Key]):
         if (guard := self._guard) is not None:
             guard.stop(insists=True)  # a hand-off would wait for the whole extension
             if guard.has_tasks:  # gather() ends before its tasks do
-                self.tasks[self.spawn(_wait_for_all(guard.list_work))] = True
+                self.tasks[self.spawn(_wait_for_all(guard.expect_work))] = True
         for task in [task for task, cancelled in self.tasks.items() if not cancelled]:
             self.tasks[task] = True
             task.cancel()
@@ -214,11 +222,21 @@ class Term(Generic[Key]):
     def margin(self) -> float:
         return self.block.margin
 
+    @property
+    def patience(self) -> float:
+        return max(self.block.job.lease, self.block.job.handoff) + PATIENCE
+
     def report_overrun(self) -> None:
         self.reporter.overran(self.item)
 
     def report_stray(self, task: Task, created_at: str) -> None:
-        self.reporter.strayed(self.item, task, created_at)
+        self.reporter.tasks.strayed(self.item, task, created_at)
+
+    def report_survivor(self, task: Task, created_at: str, seconds: float) -> None:
+        self.reporter.tasks.survived(self.item, task, created_at, seconds)
+
+    def report_late_task(self, task: Task, created_at: str) -> None:
+        self.reporter.tasks.came_late(self.item, task, created_at)
 
     def _check_grace(self, tasks: tuple[Task, ...]) -> None:
         """Report a singleton without a lease, and so without a guard, that outlasts its grace."""
@@ -226,7 +244,7 @@ class Term(Generic[Key]):
             self.report_overrun()
         self._overdue = None
 
-    async def _work(self, earlier: list[Task]) -> None:
+    async def _work(self, earlier: list[End]) -> None:
         if earlier:
             await asyncio.wait(earlier)
         self._earlier = []
@@ -289,13 +307,13 @@ class Term(Generic[Key]):
         return None
 
 
-async def _wait_for_all(list_tasks: Callable[[], list[Task]]) -> None:
-    while tasks := list_tasks():
-        await asyncio.wait(tasks)
+async def _wait_for_all(list_ends: Callable[[], list[End]]) -> None:
+    while ends := list_ends():
+        await asyncio.wait(ends)
 
 
 async def _retire(guard: Guard) -> None:
-    await _wait_for_all(guard.list_work)
+    await _wait_for_all(guard.expect_work)
     await _wait_for_all(guard.end_tasks)
     guard.close()
 

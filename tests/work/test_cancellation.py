@@ -14,7 +14,8 @@ import uvloop
 
 import rapid
 from rapid.testing import VirtualNetwork, virtual
-from rapid.work import guard, steps
+from rapid.work import steps
+from rapid.work.watch import Watch
 from tests.support.processes import run_python
 from tests.support.waiting import until
 from tests.worlds.bodies import wait_for_of_3_11
@@ -262,7 +263,7 @@ def test_a_clean_up_completes_after_one_swallowed_cancellation(kind):
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_without_the_repetition_the_work_would_go_on(kind, monkeypatch):
-    monkeypatch.setattr(guard.Watch, "is_cleaning_up", property(lambda watch: watch.has_heard))
+    monkeypatch.setattr(Watch, "is_cleaning_up", property(lambda watch: watch.has_heard))
     scene, _, _ = play(kind, swallows_once)
     assert len(scene.late) > 10
 
@@ -626,16 +627,8 @@ STARTERS = [
     starts_a_task,
     starts_a_task_in_a_callback,
     starts_a_task_in_a_task,
+    starts_a_task_after_the_lease,
 ]
-
-
-@pytest.mark.each_value
-@pytest.mark.parametrize("cancel_tasks", [False, True])
-@pytest.mark.parametrize("kind", KINDS)
-def test_a_task_that_starts_after_the_work_is_left_alone(kind, cancel_tasks):
-    scene, stats, _ = play(kind, starts_a_task_after_the_lease, cancel_tasks=cancel_tasks)
-    assert len(scene.late) > 10
-    assert not stats.get("exclusive_stray_tasks")
 
 
 @pytest.mark.each_value
@@ -871,3 +864,58 @@ async def test_an_anyio_with_other_internals_is_reported(monkeypatch, caplog):
         patch.delattr(sys.modules["anyio._backends._asyncio"], "_task_states")
         assert not list(steps.find_cancelling_hosts(asyncio.current_task(), None))
     await until(lambda: "this anyio cannot be guarded" in caplog.text)
+
+
+@pytest.fixture
+def first_warnings():
+    """Forget which warnings this process has given."""
+    steps._report_unknown_anyio.cache_clear()
+    steps._report_unknown_asyncio.cache_clear()
+
+
+@virtual
+async def test_an_anyio_with_another_backend_is_reported(network, monkeypatch, first_warnings):
+    monkeypatch.setattr(steps, "_ANYIO_BACKEND", "anyio._renamed")
+    async with rapid.locks(await network.add()) as locks, locks.hold("x"), anyio.create_task_group() as group:
+        group.start_soon(asyncio.sleep, 0)
+        group.start_soon(asyncio.sleep, 0)
+    assert sum("this anyio cannot be guarded" in one.event for one in network.events) == 1
+
+
+class SealedTask(asyncio.Task):
+    def __setattr__(self, name, value):
+        if name == "cancel":
+            raise AttributeError(name)
+        super().__setattr__(name, value)
+
+
+class RenamedGroup(asyncio.TaskGroup):
+    def __getattribute__(self, name):
+        if name == "_aborting" and sys._getframe(1).f_globals["__name__"] != "asyncio.taskgroups":
+            raise AttributeError(name)
+        return super().__getattribute__(name)
+
+
+@pytest.mark.parametrize("changed", ["cancel", "_aborting"])
+async def test_an_asyncio_with_other_internals_is_reported_once_and_work_goes_on(
+    changed, monkeypatch, caplog, first_warnings
+):
+    if changed == "cancel":
+        asyncio.get_running_loop().set_task_factory(lambda loop, coro, **more: SealedTask(coro, **more))
+    else:
+        monkeypatch.setattr(asyncio, "TaskGroup", RenamedGroup)
+    began = asyncio.Event()
+
+    async def run(token):
+        began.set()
+        await waits_in_a_group(None)
+
+    async with rapid.testing.Network() as network, rapid.singleton(await network.add(), run, exclusive=True):
+        await began.wait()
+    [warning] = [one for one in caplog.text.splitlines() if "cannot be fully guarded" in one]
+    assert changed in warning
+
+
+def test_a_loop_whose_methods_cannot_be_replaced_is_refused():
+    with pytest.raises(rapid.StateError, match="cannot be guarded"):
+        steps.intercept_steps(type("SealedLoop", (), {"__slots__": ()})())

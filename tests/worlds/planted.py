@@ -16,6 +16,7 @@ from rapid.work import guard
 from rapid.work.handoff import HandOff
 from rapid.work.supervisor import Supervisor
 from rapid.work.transfer import Transfers
+from rapid.work.watch import Watch
 from tests.worlds.bodies import swallows, works_in_a_callback
 
 
@@ -52,16 +53,16 @@ def kept_items_are_denied(plant):
 
 
 def a_cancellation_is_sent_once(plant):
-    plant.setattr(guard.Watch, "is_cleaning_up", property(lambda watch: watch.has_heard))
+    plant.setattr(Watch, "is_cleaning_up", property(lambda watch: watch.has_heard))
 
 
 def tasks_of_callbacks_are_not_seen(plant):
     real = guard.Guard.watches
 
-    def watches(self, task, *, is_being_created):
+    def watches(self, task, context, *, is_being_created):
         is_known = task in self._work or task in self._others
         is_seen = is_known or (is_being_created and asyncio.current_task() is not None)
-        return is_seen and real(self, task, is_being_created=is_being_created)
+        return is_seen and real(self, task, context, is_being_created=is_being_created)
 
     plant.setattr(guard.Guard, "watches", watches)
 

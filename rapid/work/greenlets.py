@@ -1,0 +1,53 @@
+"""Finds the clean-up that a task runs in a greenlet, as SQLAlchemy does after an interrupted query.
+
+A coroutine throws the cancellation into the greenlet, and then awaits whatever the greenlet asks for. No
+coroutine handles an exception meanwhile, and a suspended greenlet does not show which one it handles. But its
+handler keeps the exception alive, so a weak reference tells when the handler has ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Callable
+from typing import Any
+from weakref import WeakKeyDictionary, ref
+
+_handlers: WeakKeyDictionary[asyncio.Task[Any], list[tuple[ref[Any], ref[BaseException]]]] = (
+    WeakKeyDictionary()
+)
+"""The greenlets of each task that have caught a cancellation, each with that exception."""
+
+
+def run_step(task: asyncio.Task[Any], step: Callable[..., object], *args: Any) -> None:
+    """Run a step of a cancelled task, and note the greenlets that handle the cancellation."""
+    if (settrace := getattr(sys.modules.get("greenlet"), "settrace", None)) is None:
+        step(*args)
+        return
+    interrupted = None
+
+    def trace(event: str, greenlets: Any) -> None:
+        """Look at a switch. This runs in its target, and so sees the exception that the target handles."""
+        nonlocal interrupted
+        if event in ("switch", "throw"):
+            (origin, target), error = greenlets, sys.exception()
+            if origin is interrupted and isinstance(error, asyncio.CancelledError):
+                _handlers.setdefault(task, []).append((ref(origin), ref(error)))
+            elif error is None and (found := _handlers.get(task)):  # it may have kept the exception
+                found[:] = [one for one in found if one[0]() not in (target, None)]
+            interrupted = target if event == "throw" else None
+        if previous is not None:
+            previous(event, greenlets)
+
+    previous = settrace(trace)
+    try:
+        step(*args)
+    finally:
+        if (present := settrace(previous)) is not trace:  # the step has set a tracer of its own
+            settrace(present)
+
+
+def is_cleaning_up(task: asyncio.Task[Any]) -> bool:
+    """Return whether a suspended greenlet of a task handles a cancellation."""
+    # a greenlet is true until it has finished
+    return any(greenlet() and error() is not None for greenlet, error in _handlers.get(task, ()))
