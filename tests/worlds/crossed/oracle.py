@@ -76,6 +76,9 @@ class Oracle:
                 )
         turn.last_step, self._last_worked[turn.item] = self.network.now, turn
 
+    def is_over(self, turn):
+        return self._newest[turn.item, turn.token.cluster_id] is not turn
+
     def last_step(self, item):
         return self._last_worked[item].last_step
 

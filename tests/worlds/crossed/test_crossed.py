@@ -10,6 +10,8 @@ import pytest
 from rapid.messaging.inbox import Inbox
 from rapid.protocol.lease import ownership
 from rapid.work.guard import Guard
+from rapid.work.leftovers import Leftovers
+from rapid.work.task_reporter import TaskReporter
 from tests.support.processes import run_command
 from tests.worlds import planted
 from tests.worlds.__main__ import ROOT
@@ -45,6 +47,26 @@ def only_functions_are_waited_for(plant):
     plant.setattr(Guard, "list_work", lambda _: [])
 
 
+def late_tasks_are_let_go(plant):
+    plant.setattr(Leftovers, "keep_cancelling", lambda leftovers, watch: leftovers.let_go(watch.task))
+
+
+def strays_are_not_counted(plant):
+    plant.setattr(TaskReporter, "strayed", lambda *_: None)
+
+
+def survivors_are_waited_for(plant):
+    plant.setattr(Guard, "_spare", lambda *_: None)
+
+
+def clean_ups_are_waited_for_without_end(plant):
+    plant.setattr(Guard, "give_up", lambda *_: None)
+
+
+def a_lost_lock_has_the_next_request(plant):
+    plant.setattr(Guard, "_is_late", lambda guard, _: guard._has_late_tasks)
+
+
 def gaps_are_not_told(plant):
     plant.setattr(Inbox, "_add_gap", lambda *_: None)
 
@@ -57,6 +79,11 @@ def gaps_are_not_told(plant):
         (gaps_are_not_told, "messages"),
         (any_cancellation_is_the_works, "bystanders"),
         (only_functions_are_waited_for, "one owner"),
+        (late_tasks_are_let_go, "one owner"),
+        (strays_are_not_counted, "strays are counted"),
+        (survivors_are_waited_for, "locks are released"),
+        (clean_ups_are_waited_for_without_end, "locks are released"),
+        (a_lost_lock_has_the_next_request, "bystanders"),
         (planted.an_earlier_state_is_sent, "stale state"),
         (planted.an_unknown_outcome_counts_as_a_refusal, "not executed"),
     ],

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from contextvars import copy_context
 from functools import partial
+from itertools import repeat
 
 import rapid
+from tests.worlds.bodies import sleeps, swallows
 from tests.worlds.bystanders import Bystander
+from tests.worlds.crossed.strays import Helper, Scheduler
 
 BLOCKS = ("messages", "locks", "shards", "singleton", "schedule")
 SHARDS = 4
@@ -27,7 +30,9 @@ class Worker:
         self.bystander = Bystander(
             self._report_bystander, partial(self.oracle.counts.update, ["reconnections"])
         )
-        self.starts_bystander = self.random.choice(["singleton", "schedule", "shard", "handler", "lock"])
+        works = {"singleton": "singleton", "schedule": "schedule", "shard": "shards", "handler": "shards"}
+        spared = [work for work, block in works.items() if block != world.plan.cancels]
+        self.starts_bystander = self.random.choice([*spared, "lock"])
         self.sent = 0
         self.heard, self.told = {}, set()
         """The last message of each sender, and the senders for which ``missed`` was called since."""
@@ -74,6 +79,7 @@ class Worker:
 
     def _create_block(self, kind):
         cluster, plan = self.cluster, self.world.plan
+        options = {"cancel_tasks": plan.cancels == kind}
         match kind:
             case "messages":
                 self.heard, self.told = {}, set()
@@ -83,12 +89,13 @@ class Worker:
             case "locks":
                 return rapid.locks(cluster)
             case "singleton":
-                return rapid.singleton(cluster, self._lead, name="leader", exclusive=True)
+                return rapid.singleton(cluster, self._lead, name="leader", exclusive=True, **options)
             case "schedule":
-                return rapid.schedule(cluster, self._tick, every=3, at_least_once=plan.at_least_once)
-        functions = {"handle": self._handle, "save": self._save, "restore": self._restore}
+                options["at_least_once"] = plan.at_least_once
+                return rapid.schedule(cluster, self._tick, every=3, **options)
+        options |= {"handle": self._handle, "save": self._save, "restore": self._restore}
         drain = self._drain if plan.drain else None
-        return rapid.shards(cluster, SHARDS, self._consume, drain=drain, even=plan.even, **functions)
+        return rapid.shards(cluster, SHARDS, self._consume, drain=drain, even=plan.even, **options)
 
     def _pause(self, *seconds):
         return asyncio.sleep(self.random.choice(seconds))
@@ -96,6 +103,9 @@ class Worker:
     def _use_client(self, work):
         if work == self.starts_bystander:
             self.bystander.start()
+
+    def _start_scheduler(self, turn, block):
+        return Scheduler(self.oracle, turn, cancel_tasks=self.world.plan.cancels == block)
 
     def _report_bystander(self, promise, how):
         if self.blocks:  # otherwise the process ends
@@ -107,7 +117,11 @@ class Worker:
         self._require_health(token)
         turn, _ = self.oracle.begin("singleton", self, token)
         self._use_client("singleton")
-        await asyncio.gather(self._work_as_leader(turn), self._commit_at_end(turn))
+        self._start_scheduler(turn, "singleton")
+        work = self.random.choice([sleeps, sleeps, swallows])(
+            repeat(0.5), partial(self._step_as_leader, turn)
+        )
+        await asyncio.gather(work, self._commit_at_end(turn))
 
     async def _commit_at_end(self, turn):
         """A clean-up that fits into the lease comes before the next owner."""
@@ -122,18 +136,18 @@ class Worker:
                 self.oracle.step(turn)
             raise
 
-    async def _work_as_leader(self, turn):
-        while True:
-            await asyncio.sleep(0.5)
-            self.oracle.step(turn)
-            self.oracle.counts["steps of the leader"] += 1
+    def _step_as_leader(self, turn):
+        self.oracle.step(turn)
+        self.oracle.counts["steps of the leader"] += 1
 
     async def _tick(self, tick, token):
         turn, _ = self.oracle.begin("schedule", self, token)
         self.oracle.tick(tick, turn)
         self._use_client("schedule")
+        scheduler = self._start_scheduler(turn, "schedule")
         await self.random.choice([self.lock, self.call, self.publish])()
         self.oracle.step(turn)
+        scheduler.stop()  # the next tick may come under the same lease
 
     async def _restore(self, shard, state):
         self.turns[shard], before = self.oracle.begin(f"shard {shard}", self, self.cluster.lease.token)
@@ -143,6 +157,8 @@ class Worker:
         self._require_health(token)
         self.oracle.step(turn := self.turns[shard], resumes=True)
         self._use_client("shard")
+        if shard == 0:
+            self._start_scheduler(turn, "shards")
         while True:
             await asyncio.sleep(0.9)
             self.oracle.step(turn)
@@ -191,21 +207,35 @@ class Worker:
         if (locks := self.blocks.get("locks")) is None:
             return False
         name, patience = name or self.random.choice("ab"), patience or self.random.choice([0, 1, 3])
-        with suppress(rapid.LeaseLost, rapid.WaitTimeout, rapid.StateError):
+        with suppress(rapid.LeaseLost, rapid.WaitTimeout, rapid.StateError), ExitStack() as afterwards:
             async with locks.hold(name, timeout=patience, cancel_tasks=name == "b") as held:
-                context = copy_context()
+                loop = asyncio.get_running_loop()
+                afterwards.callback(loop.call_soon, self.bystander.request, copy_context())
                 if name != "b":
                     self._use_client("lock")
                 turn, _ = self.oracle.begin(f"lock {name}", self, held.token)
-                for _ in range(self.random.choice([1, 1, 3, 10]) if name in ("a", "b") else 1):
-                    await asyncio.sleep(0.2)
-                    self.oracle.step(turn)
-                if name in ("a", "b") and self.random.random() < 0.3:
-                    await self.call()
-                    self.oracle.step(turn)
-            asyncio.get_running_loop().call_soon(self.bystander.request, context)
+                with ExitStack() as at_end:
+                    if name in ("a", "b"):
+                        self._start_strays(turn, held, at_end, afterwards)
+                    await self._work_under_lock(name, turn)
             return True
         return False
+
+    def _start_strays(self, turn, held, at_end, afterwards):
+        scheduler = Scheduler(self.oracle, turn, cancel_tasks=held.name == "b")
+        at_end.callback(lambda: held.stop.is_set() or scheduler.stop())  # a loss leaves it running
+        if self.world.is_busy and (chance := self.random.random()) < 0.2:
+            helper = Helper(self.oracle, self.world.plan.lease, hangs=chance < 0.01)
+            at_end.callback(helper.task.cancel)
+            afterwards.callback(setattr, helper, "is_released", True)
+
+    async def _work_under_lock(self, name, turn):
+        for _ in range(self.random.choice([1, 1, 3, 10]) if name in ("a", "b") else 1):
+            await asyncio.sleep(0.2)
+            self.oracle.step(turn)
+        if name in ("a", "b") and self.random.random() < 0.3:
+            await self.call()
+            self.oracle.step(turn)
 
     async def call(self, shard=None):
         shard = self.random.randrange(SHARDS) if shard is None else shard

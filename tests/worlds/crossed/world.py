@@ -39,6 +39,8 @@ class Plan:
     """Whether the only seed is one address that is balanced over the voters."""
     lasting: str | None
     """The fault that strikes one member at the end, and stays."""
+    cancels: str | None
+    """The block that has ``cancel_tasks``, beside the lock b."""
 
 
 def draw_plan(random: Random) -> Plan:
@@ -61,6 +63,7 @@ def draw_plan(random: Random) -> Plan:
         checks=random.random() < 0.5,
         balanced=random.random() < 0.15,
         lasting=random.choice(list(LASTING)) if voters >= 3 and random.random() < 0.5 else None,
+        cancels=random.choice([None, "singleton", "singleton", "shards", "schedule"]),
     )
 
 
