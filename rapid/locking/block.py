@@ -74,7 +74,8 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
                 a holder to release the lock.
             limit: The maximum number of simultaneous holders, including this one.
             cancel_tasks: Whether the tasks that the body has started, and did not wait for, are cancelled
-                before the lock is released or lost. By default they keep running.
+                before the lock is released or lost, and after a loss also those that its timers create later.
+                By default they keep running.
 
         Raises:
             WaitTimeout: The lock was not granted in time. The request is withdrawn.

@@ -75,8 +75,9 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             another member to enter the context. Set it to keep state through a reload. By default the owner
             waits 1 s, and only if other members stay in the cluster.
         cancel_tasks: Whether every task that the functions have started ends when the lease lapses or the
-            shard moves. By default only the tasks that they wait for do, as in a task group. Other tasks keep
-            running, because they may serve the whole process, like those of a connection pool.
+            shard moves, and every task that their timers create later. By default only the tasks that they
+            wait for do, as in a task group. Other tasks keep running, because they may serve the whole
+            process, like those of a connection pool.
 
     Raises:
         SettingsError: An argument is not valid.

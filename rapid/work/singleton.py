@@ -94,7 +94,7 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         move_when_hung: Whether such a hang also moves the work to another member.
         successor_timeout: Seconds for which saved state waits when no other member has entered the context.
         cancel_tasks: Whether tasks that the functions do not wait for are cancelled when the lease lapses or
-            the singleton moves.
+            the singleton moves, and so are the tasks that their timers create later.
 
     Raises:
         SettingsError: An argument is not valid.

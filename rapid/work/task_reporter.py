@@ -49,7 +49,7 @@ class TaskReporter:
             self._survived_at[position] = now
             log.report(
                 WARNING,
-                "a cancelled task has not ended, and exclusive work stops waiting for it",
+                "a cancelled task of exclusive work has not ended in time",
                 block=self._block,
                 item=str(item),
                 task=repr(task),

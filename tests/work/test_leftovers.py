@@ -251,7 +251,7 @@ async def test_a_lock_is_released_although_a_cancelled_task_goes_on(network, hel
                 assert held
         finally:
             stubborn.is_over = True
-    assert any(helper.__name__ in one["task"] for one in find_warnings(network, "stops waiting"))
+    assert any(helper.__name__ in one["task"] for one in find_warnings(network, "has not ended"))
     assert member.stats["exclusive_stray_tasks"]
 
 
@@ -268,7 +268,7 @@ async def test_a_task_that_finishes_soon_after_it_has_caught_its_cancellation_do
         await asyncio.sleep(0.1)
         task.cancel()
     assert task.result()
-    assert not find_warnings(network, "stops waiting")
+    assert not find_warnings(network, "has not ended")
 
 
 @virtual
@@ -315,7 +315,7 @@ async def test_a_context_of_locks_exits_although_a_body_goes_on(network, body):
             assert stubborn.steps == steps
         finally:
             stubborn.is_over = True
-    assert body.__name__ in find_warnings(network, "stops waiting")[0]["waits_at"]
+    assert body.__name__ in find_warnings(network, "has not ended")[0]["waits_at"]
     assert first.stats["exclusive_overruns"] == 1
 
 
@@ -348,7 +348,7 @@ async def test_a_block_exits_although_its_work_goes_on(network, kind, helper, pl
         block.cancel()
         assert (await asyncio.wait([block], timeout=PATIENCE))[1], "a slow clean-up gets its time"
         assert (await asyncio.wait([block], timeout=60))[0]
-        assert any(helper.__name__ in one["waits_at"] for one in find_warnings(network, "stops waiting"))
+        assert any(helper.__name__ in one["waits_at"] for one in find_warnings(network, "has not ended"))
         assert member.stats["exclusive_overruns"]
         steps = stubborn.steps
         async with rapid.singleton(member, lambda _: forever(), name="next", exclusive=True):
@@ -373,7 +373,7 @@ async def test_work_resumes_after_a_lapse_although_a_task_hangs_in_its_clean_up(
         await asyncio.sleep(5)
         network.resume(member)
         await network.until(lambda: len(tasks) == 2, timeout=60)
-    [warning] = find_warnings(network, "stops waiting")
+    [warning] = find_warnings(network, "has not ended")
     assert "hangs_in_its_clean_up" in warning["task"]
     assert warning["created_at"].startswith(f"{__file__}:")
 
@@ -390,7 +390,7 @@ def test_the_holder_of_a_lost_lock_goes_on_although_a_task_hangs_in_its_clean_up
         await asyncio.sleep(5)
         network.resume(member)
         await network.until(lambda: len(runs) == 2, timeout=15)
-        assert find_warnings(network, "stops waiting")
+        assert find_warnings(network, "has not ended")
         await network.crash(member)
 
     rapid.testing.VirtualNetwork().run(main)
