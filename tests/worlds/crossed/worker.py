@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import ExitStack, suppress
-from contextvars import copy_context
+from contextvars import ContextVar, copy_context
 from functools import partial
 from itertools import repeat
 
@@ -17,6 +17,8 @@ BLOCKS = ("messages", "locks", "shards", "singleton", "schedule")
 SHARDS = 4
 COMMIT = 0.03
 """Seconds of the leader's clean-up."""
+present_block = ContextVar("present_block", default="")
+"""The block whose work takes a lock. With ``cancel_tasks``, it has no bystanders."""
 
 
 class Worker:
@@ -144,6 +146,7 @@ class Worker:
         turn, _ = self.oracle.begin("schedule", self, token)
         self.oracle.tick(tick, turn)
         self._use_client("schedule")
+        present_block.set("schedule")
         scheduler = self._start_scheduler(turn, "schedule")
         await self.random.choice([self.lock, self.call, self.publish])()
         self.oracle.step(turn)
@@ -175,6 +178,7 @@ class Worker:
         self.oracle.handle(payload)
         self.oracle.step(turn := self.turns[shard])
         self._use_client("handler")
+        present_block.set("shards")
         if self.world.is_busy and self.random.random() < 0.3:
             await self.lock("inner")
         await self._pause(0, 0.05, 0.3)
@@ -209,10 +213,11 @@ class Worker:
         name, patience = name or self.random.choice("ab"), patience or self.random.choice([0, 1, 3])
         with suppress(rapid.LeaseLost, rapid.WaitTimeout, rapid.StateError), ExitStack() as afterwards:
             async with locks.hold(name, timeout=patience, cancel_tasks=name == "b") as held:
-                loop = asyncio.get_running_loop()
-                afterwards.callback(loop.call_soon, self.bystander.request, copy_context())
-                if name != "b":
-                    self._use_client("lock")
+                if present_block.get() != self.world.plan.cancels:
+                    loop = asyncio.get_running_loop()
+                    afterwards.callback(loop.call_soon, self.bystander.request, copy_context())
+                    if name != "b":
+                        self._use_client("lock")
                 turn, _ = self.oracle.begin(f"lock {name}", self, held.token)
                 with ExitStack() as at_end:
                     if name in ("a", "b"):
