@@ -65,7 +65,25 @@ nav:
       - upgrading.md
   - Reference:
       - glossary.md
-      - Python API: reference/api.md
+      - Python API:
+          - Index: reference/api.md
+          - rapid: reference/api/rapid.md
+          - rapid.blocking: reference/api/rapid.blocking.md
+          - rapid.discovery: reference/api/rapid.discovery.md
+          - rapid.testing: reference/api/rapid.testing.md
+          - rapid.admin: reference/api/rapid.admin.md
+          - rapid.declarative: reference/api/rapid.declarative.md
+          - rapid.durations: reference/api/rapid.durations.md
+          - rapid.simulation: reference/api/rapid.simulation.md
+          - rapid.integrations: reference/api/rapid.integrations.md
+          - rapid.integrations.asgi: reference/api/rapid.integrations.asgi.md
+          - rapid.integrations.channels: reference/api/rapid.integrations.channels.md
+          - rapid.integrations.fastapi: reference/api/rapid.integrations.fastapi.md
+          - rapid.integrations.grpc_channel: reference/api/rapid.integrations.grpc_channel.md
+          - rapid.integrations.health: reference/api/rapid.integrations.health.md
+          - rapid.integrations.opentelemetry: reference/api/rapid.integrations.opentelemetry.md
+          - rapid.integrations.prometheus: reference/api/rapid.integrations.prometheus.md
+          - rapid.integrations.socketio: reference/api/rapid.integrations.socketio.md
       - Command line: reference/cli.md
       - Metrics and log events: reference/telemetry.md
   - How it works:

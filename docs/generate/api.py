@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import groupby
 
 from docs.generate import contents, markdown
@@ -17,38 +17,67 @@ ATTRIBUTES_IN_CONTENTS = ("Cluster", "View", "Member", "Lease", "shards", "singl
 """The classes whose attributes readers look up by name. Each attribute gets a heading, as a method does."""
 _PRIVATE = re.compile(r"(self|cls)$|_")
 """Matches the parameters that a caller does not pass."""
+_LOWER_CASE = "-lower-case"
+"""Keeps apart names that differ only in case, because sites number equal anchors differently."""
 
 
-def sections() -> Iterator[str]:
-    """Yield the paragraphs of the page."""
+def modules() -> list[str]:
+    """Return the public modules, in the order of the reference."""
+    return sorted(public(), key=contents.rank_module)
+
+
+def page_of(module: str) -> str:
+    """Return the path of a module's page, relative to the index."""
+    return f"api/{module}.md"
+
+
+def index() -> Iterator[str]:
+    """Yield the paragraphs of the index, which lists each public name with its summary."""
     yield "# Python API"
-    modules = sorted(public(), key=contents.rank_module)
-    yield " · ".join(f"[`{module}`](#module-{_anchor(module)})" for module in modules)
-    for module in modules:
-        names = public()[module]
-        yield f"## Module `{module}`"
-        yield markdown.docstring(ast.get_docstring(tree(module)) or "")
-        shown = [name for name in names if not contents.is_hidden(f"{module}.{name}")]
-        ordered = sorted(shown, key=lambda name: (_is_error(names[name]), contents.rank_name(name)))
-        paths = {name: f"{module}.{name}" for name in ordered}
-        anchors = _unique_anchors(paths)
-        kinds = {name: (_is_error(names[name]), name in contents.FIRST_NAMES) for name in ordered}
-        for _, group in groupby(ordered, kinds.get):
-            yield ", ".join(f"[`{name}`](#{anchors[name]})" for name in group)
-        for name in ordered:
-            suffix = "" if anchors[name] == _anchor(paths[name]) else " (lower case)"
-            yield f"### `{paths[name]}`{suffix}"
-            yield from _describe(names[name])
-    yield "## Types in signatures"
-    yield "These names abbreviate the signatures above. They are not meant to be imported."
-    yield "\n".join(
-        markdown.item(f"`{_assignment(found)}`", markdown.docstring(found.doc or "")) for found in _aliases()
-    )
+    yield "Each module has its own page. This index lists the names of all modules."
+    yield " · ".join(f"[`{module}`]({page_of(module)})" for module in modules())
+    for module in modules():
+        yield f"## Module [`{module}`]({page_of(module)})"
+        yield _summary(ast.get_docstring(tree(module)))
+        # each row has the name's anchor too, so that a link to api.md#rapidcluster finds that name
+        rows = [
+            (
+                f'<a id="{anchor}"></a>[`{name}`]({page_of(module)}#{anchor})',
+                _summary(public()[module][name].doc),
+            )
+            for name, anchor in _anchors(module).items()
+        ]
+        if rows:
+            yield markdown.table(("name", "summary"), rows)
 
 
-def _aliases() -> list[Definition]:
-    """Return the documented type aliases that signatures use and that have no heading of their own."""
-    shown = [found for names in public().values() for found in names.values()]
+def sections(module: str) -> Iterator[str]:
+    """Yield the paragraphs of a module's page."""
+    names, anchors = public()[module], _anchors(module)
+    yield f"# `{module}`"
+    yield markdown.docstring(ast.get_docstring(tree(module)) or "")
+    kinds = {name: (_is_error(names[name]), name in contents.FIRST_NAMES) for name in anchors}
+    for _, group in groupby(anchors, kinds.get):
+        yield ", ".join(f"[`{name}`](#{anchors[name]})" for name in group)
+    yield "[The index](../api.md) lists the other modules."
+    for name, anchor in anchors.items():
+        yield f"## `{module}.{name}`" + (" (lower case)" if anchor.endswith(_LOWER_CASE) else "")
+        yield from _describe(names[name])
+    if aliases := _aliases(names[name] for name in anchors):
+        yield "## Types in signatures"
+        yield "These names abbreviate the signatures above. They are not meant to be imported."
+        yield "\n".join(
+            markdown.item(f"`{_assignment(found)}`", markdown.docstring(found.doc or "")) for found in aliases
+        )
+
+
+def _summary(doc: str | None) -> str:
+    """Return a docstring's first paragraph, without the colons that introduce an example."""
+    return markdown.docstring(re.sub(r"::$", ".", (doc or "").partition("\n\n")[0]))
+
+
+def _aliases(shown: Iterable[Definition]) -> list[Definition]:
+    """Return the documented type aliases that these definitions use and that have no heading of their own."""
     parts = [
         part
         for found in shown
@@ -61,20 +90,19 @@ def _aliases() -> list[Definition]:
         for node in ast.walk(part.node.args)
         if isinstance(node, ast.Name) and not node.id.isupper()
     }
-    aliases = (one for one in used - {*shown} if one and one.doc and isinstance(one.node, ast.Assign))
+    headed = {found for names in public().values() for found in names.values()}
+    aliases = (one for one in used - headed if one and one.doc and isinstance(one.node, ast.Assign))
     return sorted(aliases, key=lambda one: (one.name, one.module))
 
 
-def _anchor(path: str) -> str:
-    return re.sub(r"\W", "", path.lower())
-
-
-def _unique_anchors(paths: dict[str, str]) -> dict[str, str]:
-    """Keep apart names that differ only in case, because sites number equal anchors differently."""
+def _anchors(module: str) -> dict[str, str]:
+    """Return the names that a module's page shows, in order, each with its anchor."""
+    names = public()[module]
+    shown = [name for name in names if not contents.is_hidden(f"{module}.{name}")]
     anchors: dict[str, str] = {}
-    for name, path in paths.items():
-        anchor = _anchor(path)
-        anchors[name] = f"{anchor}-lower-case" if anchor in anchors.values() else anchor
+    for name in sorted(shown, key=lambda name: (_is_error(names[name]), contents.rank_name(name))):
+        anchor = re.sub(r"\W", "", f"{module}.{name}".lower())
+        anchors[name] = anchor + _LOWER_CASE if anchor in anchors.values() else anchor
     return anchors
 
 
@@ -105,7 +133,7 @@ def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
     fields = [one for one in parts.values() if _is_field(one)]
     if found.name in ATTRIBUTES_IN_CONTENTS:
         for one in fields:
-            yield f"#### `{found.name}.{one.name}`"
+            yield f"### `{found.name}.{one.name}`"
             yield _code(_field(one))
             yield _field_text(one)
     elif fields:
@@ -113,7 +141,7 @@ def _describe_class(found: Definition, node: ast.ClassDef) -> Iterator[str]:
         yield "\n".join(markdown.item(f"`{_field(one)}`", _field_text(one)) for one in fields)
     for method in parts.values():
         if method not in fields:
-            yield f"#### `{found.name}.{method.name}()`"
+            yield f"### `{found.name}.{method.name}()`"
             yield from _describe(method)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from functools import cache
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -30,9 +31,16 @@ def targets(page: Path) -> Iterator[str]:
 
 @cache
 def anchors(page: Path) -> set[str]:
-    tokens = parsed(page)
-    headings = (tokens[at + 1].content for at, token in enumerate(tokens) if token.type == "heading_open")
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    """The anchors of a page's headings, and those that it sets in HTML."""
+    found = set()
+    for before, token in pairwise(parsed(page)):
+        parts = token.children or ()
+        if before.type == "heading_open":
+            heading = "".join(part.content for part in parts if part.type in ("text", "code_inline"))
+            found.add(re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-"))
+        html = "".join(part.content for part in parts if part.type == "html_inline")
+        found.update(re.findall(r'<a id="(.+?)">', html))
+    return found
 
 
 def broken(page: Path) -> list[str]:
@@ -58,7 +66,15 @@ def test_the_check_finds_broken_links(tmp_path: Path) -> None:
     assert broken(page) == ["page.md#d", "none.md", "none.svg"]
 
 
+def test_the_check_knows_anchors_in_html_and_links_in_headings(tmp_path: Path) -> None:
+    page = tmp_path / "page.md"
+    page.write_text('# A [b](page.md)\n\n<a id="c"></a> `<a id="d">` [1](#a-b) [2](#c) [3](#d)')
+    assert broken(page) == ["#d"]
+
+
 def test_the_readme_links_to_every_page_and_to_no_host() -> None:
     linked = {target.partition("#")[0] for target in targets(ROOT / "README.md")}
-    assert {str(page.relative_to(ROOT)) for page in PAGES} - linked == {"README.md"}
+    # the index of the API links to the pages of the modules
+    pages = [page for page in PAGES if page.parent != ROOT / "docs/reference/api"]
+    assert {str(page.relative_to(ROOT)) for page in pages} - linked == {"README.md"}
     assert [target for target in linked if "://" in target] == []

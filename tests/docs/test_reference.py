@@ -9,10 +9,11 @@ from types import ModuleType
 
 import pytest
 
-from docs.generate import contents, markdown, pages
+from docs.generate import api, contents, markdown, pages
 from docs.generate.source import members, public
 
 from .blocks import PAGES, ROOT, python
+from .test_links import anchors, targets
 
 
 @pytest.mark.parametrize("name", pages.PAGES)
@@ -21,28 +22,43 @@ def test_a_page_of_the_reference_is_current(name: str) -> None:
     assert committed.splitlines() == pages.render(name).splitlines(), "run `make reference`"
 
 
+def test_the_reference_has_no_page_that_is_not_generated() -> None:
+    committed = {page.relative_to(pages.REFERENCE).as_posix() for page in pages.REFERENCE.rglob("*.md")}
+    assert committed == set(pages.PAGES)
+
+
 @pytest.mark.parametrize(
     "module", ["rapid", "rapid.blocking", "rapid.declarative", "rapid.discovery", "rapid.simulation"]
 )
 def test_every_name_that_a_module_exports_has_a_heading(module: str) -> None:
-    text = (pages.REFERENCE / "api.md").read_text(encoding="utf-8")
+    text = (pages.REFERENCE / api.page_of(module)).read_text(encoding="utf-8")
     loaded = import_module(module)
     for name in loaded.__all__:
-        if contents.is_hidden(f"{module}.{name}"):
-            continue
-        kind = "## Module" if isinstance(getattr(loaded, name), ModuleType) else "###"
-        assert f"{kind} `{module}.{name}`" in text
+        if isinstance(getattr(loaded, name), ModuleType):
+            assert api.page_of(f"{module}.{name}") in pages.PAGES
+        elif not contents.is_hidden(f"{module}.{name}"):
+            assert f"\n## `{module}.{name}`" in text
+
+
+@pytest.mark.parametrize("module", api.modules())
+def test_the_index_links_to_each_name_and_has_its_anchor(module: str) -> None:
+    index, page = pages.REFERENCE / "api.md", api.page_of(module)
+    names = {one for one in anchors(pages.REFERENCE / page) if one.startswith(module.replace(".", ""))}
+    names.remove(module.replace(".", ""))  # the title
+    assert {page, *(f"{page}#{name}" for name in names)} <= set(targets(index))
+    assert names <= anchors(index)
 
 
 def test_the_reference_begins_with_the_cluster_and_hides_internals() -> None:
-    text = pages.render("api.md")
-    assert re.findall(r"(?m)^### `(.*)`", text)[0] == "rapid.Cluster"
+    text = pages.render(api.page_of(api.modules()[0]))
+    assert re.findall(r"(?m)^## `(.*)`", text)[0] == "rapid.Cluster"
     assert "Changes.close()" in text
+    text = "".join(pages.render(api.page_of(module)) for module in api.modules())
     assert [name for name in ("Changes.put", "Changes(", "lease_client", "LeaseClient") if name in text] == []
 
 
 def test_the_aliases_in_signatures_are_explained() -> None:
-    _, types = pages.render("api.md").split("## Types in signatures")
+    _, types = pages.render(api.page_of("rapid")).split("## Types in signatures")
     assert {"Handler", "Key", "Place", "RingKey"} <= set(re.findall(r"(?m)^- `(\w+) = ", types))
 
 
