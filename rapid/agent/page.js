@@ -687,9 +687,9 @@ function valueNames(counts) {
 // the first change lists all members as joined, however long they have been there
 const isOpening = change => change.version > 1 && change.joined.length === change.size && !change.removed.length;
 const partsOf = change => ({ [isOpening(change) ? "present" : "joined"]: change.joined, failed: failedIn(change), left: change.left,
-  updated: change.updated.filter(endpoint => !change.offered?.includes(endpoint)), "changed blocks": change.offered ?? [] });
+  updated: change.updated.filter(endpoint => !change.offered?.includes(endpoint)), "changed contexts": change.offered ?? [] });
 
-const classOf = word => ["changed blocks", "present"].includes(word) ? "updated" : word;
+const classOf = word => ["changed contexts", "present"].includes(word) ? "updated" : word;
 
 function sentence(change) {
   if (!change.view) return `${capital(change.event)}.`;
