@@ -43,6 +43,6 @@ def as_text(answer: remote.Answer) -> str:
         ]
         for row in answer["locks"]
     ]
-    lines = table(["BLOCK", "NAME", "STATE", "MEMBER", "SECONDS", "LIMIT", "TOKEN"], cells) if cells else []
+    lines = table(["CONTEXT", "NAME", "STATE", "MEMBER", "SECONDS", "LIMIT", "TOKEN"], cells) if cells else []
     lines += [printable(f"no answer from {endpoint}") for endpoint in answer["silent"]]
     return "\n".join(lines) or "no such lock is held or awaited"
