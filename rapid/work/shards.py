@@ -62,7 +62,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         handoff_timeout: Seconds that a moving shard has for its last calls and ``drain``, before they are
             cancelled. ``save`` and the transfer of the state then get the same time. The default is 10 s, or
             ``settings.lease`` if that is longer.
-        retry: Seconds before ``run``, ``restore`` or the placing function is called again after an exception.
+        retry: Seconds before ``run``, ``restore`` or the placement function is retried after an exception.
             The pause doubles with each failure, up to 32 times this value. With None, the exception cancels
             the context and is raised from it.
         move_after: After this many failures in a row, the shard moves to another member, and stays away until
@@ -210,7 +210,7 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             HandlerError: The handler raised an exception, or its response is too large.
             TypeError: The payload is not bytes, a bytearray or a memoryview.
             ValueError: The payload is too large.
-            PlacementError: The context has no such shard. A shard that a placing function has never returned
+            PlacementError: The context has no such shard. A shard that the placement function never returned
                 may still appear, so its call waits.
         """
         self._require_shard(shard)
