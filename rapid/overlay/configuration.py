@@ -30,6 +30,7 @@ from rapid.overlay.steps import Work, complete
 from rapid.overlay.summaries import (
     ALWAYS_NEEDED,
     count_durable,
+    count_votes,
     describe,
     find_first_voter,
     find_level,
@@ -127,7 +128,7 @@ class Configuration:
         """Build a configuration in steps. The caller checks :attr:`flaw`."""
         rings = yield from make_rings(list(by_endpoint), k)
         pages = yield from make_pages(rings[0], by_endpoint, ALWAYS_NEEDED)
-        non_voters = len(by_endpoint) - sum(map(attrgetter("votes"), by_endpoint.values()))
+        non_voters = len(by_endpoint) - sum(map(itemgetter(count_votes), pages))
         return cls(cluster_id, version, rings, pages, by_endpoint, non_voters, values, seats)
 
     def summarise(self, summary: Summary[_T]) -> Iterator[_T]:
@@ -236,7 +237,7 @@ class Configuration:
     @cached_property
     def _voters_before(self) -> list[int]:
         """The number of voters before each page."""
-        return [0, *accumulate(map(len, self.summarise(index_voters)))]
+        return [0, *accumulate(self.summarise(count_votes))]
 
     def voter_index(self, endpoint: Endpoint) -> int | None:
         """Return the member's index among the voters; None when it does not vote."""

@@ -7,6 +7,7 @@ such as the digest, is computed again only for the touched pages.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from operator import attrgetter
 from typing import Any, TypeVar
 
 from rapid.overlay.member import Endpoint, Member
@@ -48,6 +49,7 @@ def make_pages(
             if len(ring.blocks) > 1:  # a single page is cheap enough to summarise on demand
                 for summary in summaries:
                     page[summary]
-                yield sum([2 + len(summaries) + 2 * len(member.metadata) for member in page.members])
+                entries = sum(map(len, map(attrgetter("metadata"), page.members)))
+                yield (2 + len(summaries)) * len(page.members) + 2 * entries
         pages.append(page)
     return pages

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache, lru_cache
 from itertools import chain, repeat
 from operator import itemgetter
 from struct import Struct, pack, unpack
+from typing import Any, TypeVar
 
 from xxhash import xxh64_digest, xxh64_intdigest
 
@@ -23,6 +24,9 @@ BLOCK = 32
 SPARSE = 8
 """A ring is divided anew when its blocks average less than one in this many of :data:`BLOCK` endpoints."""
 _PORT = Struct("<i")
+_LANE = Struct(">xq")
+"""A packed key. Its first byte keeps the carry from the next key, and is dropped to wrap this one."""
+_T = TypeVar("_T")
 _HALF = 1 << 63
 _MASK = (1 << 64) - 1
 
@@ -60,25 +64,35 @@ def key_columns(endpoints: Sequence[Endpoint], k: int) -> Iterator[Sequence[int]
         rows = [ring_keys(endpoint, k) for endpoint in endpoints]
         yield from zip(*rows, strict=True) if rows else repeat((), k)
         return
-    names, numbers = zip(*endpoints, strict=True)
-    hosts = _hash_column(list(map(str.encode, names)), k)
-    ports = _hash_column(list(map(_PORT.pack, numbers)), k)
+    yield from map(_unpack_keys, _pack_keys(endpoints, k))
+
+
+def _pack_keys(endpoints: Sequence[Endpoint], k: int) -> Iterator[bytes]:
+    """Yield the keys of these endpoints for each ring, with a :data:`_LANE` for each endpoint."""
+    hosts = _hash_column(list(map(itemgetter(0), endpoints)), str.encode, 31, k)
+    ports = _hash_column(list(map(itemgetter(1), endpoints)), _PORT.pack, 1, k)
     for host_parts, port_parts in zip(hosts, ports, strict=True):
-        lanes = (31 * host_parts + port_parts).to_bytes(16 * len(endpoints))
-        low_halves = array("q", lanes)[1::2]  # dropping the high halves wraps the keys
-        yield unpack(f">{len(endpoints)}q", low_halves)
+        yield (host_parts + port_parts).to_bytes(_LANE.size * len(endpoints))
 
 
-def _hash_column(parts: list[bytes], k: int) -> Iterator[int]:
-    """Yield the hashes of these parts for each ring, side by side in one integer with 128 bits for each.
+def _unpack_keys(packed: bytes) -> Sequence[int]:
+    keys = bytearray(packed)
+    del keys[:: _LANE.size]
+    return unpack(f">{len(keys) // 8}q", keys)
 
-    One multiplication or addition then serves all endpoints, and no carry reaches a neighbour.
+
+def _hash_column(parts: list[_T], encode: Callable[[_T], bytes], factor: int, k: int) -> Iterator[int]:
+    """Yield the hashes of these parts times ``factor`` for each ring, side by side in one integer.
+
+    One multiplication or addition then serves all endpoints.
     """
-    # most clusters have one port, or one host
-    copies = len(parts) if len(set(parts)) == 1 else 1
-    hashed = parts[::copies]
+    if parts.count(parts[0]) == len(parts):  # most clusters have one port, or one host
+        ones = int.from_bytes((1).to_bytes(_LANE.size) * len(parts))
+        yield from (factor * xxh64_intdigest(encode(parts[0]), ring) * ones for ring in range(k))
+        return
+    encoded = list(map(encode, parts))
     for ring in range(k):
-        yield int.from_bytes(bytes(8).join(list(map(xxh64_digest, hashed, repeat(ring))) * copies))
+        yield factor * int.from_bytes(b"\0".join(list(map(xxh64_digest, encoded, repeat(ring)))))
 
 
 class Block:
@@ -110,6 +124,34 @@ class Block:
         return [*blocks, Block(keys[start:], self.endpoints[start:])] if blocks else [self]
 
 
+class _UnsortedBlock(Block):
+    """A block that selects and sorts its endpoints when it is first used.
+
+    A member needs only the blocks around itself and around the members that change, so most blocks of a
+    large cluster are never sorted. ``source`` has the packed keys of the whole ring, the endpoint of each,
+    and the number of its block.
+    """
+
+    __slots__ = ("_number", "_source")
+
+    def __init__(self, source: tuple[bytes, Sequence[Endpoint], bytes], number: int) -> None:
+        self._source: tuple[bytes, Sequence[Endpoint], bytes] | None = source
+        self._number = number
+
+    def __getattr__(self, name: str) -> Any:
+        # two threads may sort at once, with the same result
+        if name in Block.__slots__ and (source := self._source) is not None:
+            packed, endpoints, numbers = source
+            keys, found, at = list[int](), [], -1
+            while (at := numbers.find(self._number, at + 1)) >= 0:
+                keys += _LANE.unpack_from(packed, _LANE.size * at)
+                found.append(endpoints[at])
+            ascending, ordered = _sort_by_keys(keys, found)
+            self.keys, self.endpoints = array("q", ascending), list(ordered)
+            self._source = None
+        return object.__getattribute__(self, name)
+
+
 class Ring:
     """One immutable ring, in blocks. A changed ring shares the unchanged blocks with its predecessor.
 
@@ -128,6 +170,18 @@ class Ring:
         """Build a ring from keys in ascending order and the endpoint at each."""
         blocks = Block(keys, endpoints).split()
         return cls(blocks, [block.keys[0] for block in blocks[1:]], len(keys))
+
+    @classmethod
+    def unsorted(cls, packed: bytes, endpoints: Sequence[Endpoint]) -> Ring:
+        """Build a ring from packed keys in any order, and sort nothing yet. ``endpoints`` must not change.
+
+        Keys are uniformly distributed, so equal ranges of their first byte make blocks of similar sizes.
+        """
+        width = max(1, min(256, 256 * BLOCK // len(endpoints)))
+        numbers = packed[1 :: _LANE.size].translate(_number_blocks(width))
+        source, used = (packed, endpoints, numbers), [n for n in range(255 // width + 1) if n in numbers]
+        bounds = [(number * width << 56) - _HALF for number in used[1:]]
+        return cls([_UnsortedBlock(source, number) for number in used], bounds, len(endpoints))
 
     @property
     def keys(self) -> array[int]:
@@ -215,14 +269,32 @@ def rings_of(endpoints: Iterable[Endpoint], k: int) -> tuple[Ring, ...]:
 
 
 def make_rings(endpoints: Sequence[Endpoint], k: int) -> Work[tuple[Ring, ...]]:
-    """Build the K rings of these endpoints."""
-    rings = []
-    for column in key_columns(endpoints, k):
-        yield len(endpoints) // 2
-        keys, ordered = _sort_by_keys(list(column), endpoints)
-        rings.append(Ring.of(array("q", pack(f"{len(keys)}q", *keys)), list(ordered)))
-        yield len(endpoints)
+    """Build the K rings of these endpoints. Of large rings only the first is sorted, which orders a view."""
+    size, rings = len(endpoints), list[Ring]()
+    if size <= AT_ONCE:
+        for column in key_columns(endpoints, k):
+            rings.append((yield from _sort_ring(column, endpoints)))
+        return tuple(rings)
+    columns, endpoints = _pack_keys(endpoints, k), tuple(endpoints)
+    rings.append((yield from _sort_ring(_unpack_keys(next(columns)), endpoints)))
+    for packed in columns:
+        rings.append(Ring.unsorted(packed, endpoints))
+        yield size
     return tuple(rings)
+
+
+def _sort_ring(column: Sequence[int], endpoints: Sequence[Endpoint]) -> Work[Ring]:
+    yield len(endpoints) // 2
+    keys, ordered = _sort_by_keys(list(column), endpoints)
+    ring = Ring.of(array("q", pack(f"{len(keys)}q", *keys)), list(ordered))
+    yield len(endpoints)
+    return ring
+
+
+@cache
+def _number_blocks(width: int) -> bytes:
+    """Return the table that translates the first byte of a signed key to its block, of ``width`` values."""
+    return bytes([(byte ^ 0x80) // width for byte in range(256)])
 
 
 def _sort_by_keys(keys: list[int], endpoints: Sequence[Endpoint]) -> tuple[Sequence[int], Sequence[Endpoint]]:
@@ -241,10 +313,11 @@ def change_rings(
 ) -> Work[tuple[Ring, ...]]:
     """Return the rings without ``removed``, which must be on them, and with ``added``."""
     changed = []
-    k = len(rings)
+    k, size, edits = len(rings), rings[0].size, len(removed) + len(added)
+    sorting = min(size, BLOCK * edits) if size > AT_ONCE else 0  # each edit may be the first use of a block
     for ring, fewer, more in zip(rings, key_columns(removed, k), key_columns(added, k), strict=True):
         changed.append(ring.changed(zip(fewer, removed, strict=True), zip(more, added, strict=True)))
-        yield 2 * (len(removed) + len(added))
+        yield 2 * edits + sorting
     return tuple(changed)
 
 

@@ -18,7 +18,17 @@ from rapid.overlay.member import (
 
 
 def describe(members: tuple[Member, ...]) -> bytes:
-    return b"".join(map(described, members))
+    """Return :func:`described` of each member. A voter without metadata takes a shortcut."""
+    parts, last_name, prefix = [], None, b""
+    for member in members:
+        if member.metadata or not member.votes:
+            parts.append(described(member))
+            continue
+        name, port = member.endpoint
+        if name != last_name:
+            last_name, prefix = name, b"%d:%b:" % (len(host := name.encode()), host)
+        parts += (prefix, b"%d:0:" % port, member.node_id)
+    return b"".join(parts)
 
 
 def find_level(members: tuple[Member, ...]) -> int:
@@ -30,6 +40,10 @@ def find_level(members: tuple[Member, ...]) -> int:
 def have_packed_offers(members: Iterable[Member]) -> bool:
     """Return whether one of the members needs ``LEVEL_0_3`` for its offers."""
     return any(PACKED_OFFERS in member.metadata for member in members)
+
+
+def count_votes(members: tuple[Member, ...]) -> int:
+    return sum(map(attrgetter("votes"), members))
 
 
 def index_voters(members: tuple[Member, ...]) -> dict[Endpoint, int]:
@@ -44,5 +58,5 @@ def count_durable(members: tuple[Member, ...]) -> int:
     return sum([may_resume(member) for member in members if member.votes])
 
 
-ALWAYS_NEEDED = (describe, find_level, index_voters)
+ALWAYS_NEEDED = (describe, find_level, count_votes)
 """The summaries that every view needs. They are computed with the pages, in steps."""
