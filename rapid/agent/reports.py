@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterable
+from dataclasses import asdict
+from math import inf
 from typing import Any
 
 from rapid import deprecated
 from rapid.agent.printable import natural, printable
 from rapid.detection.alert import Alert, Status
+from rapid.settings import Settings
 from rapid.views.view import (
     Change,
     Evicted,
@@ -25,11 +29,19 @@ from rapid.views.view import (
 
 Report = dict[str, Any]
 """A JSON object with ``t``, the unix time, and ``event``."""
+_NOT_IN_TEXT = ("t", "event", "settings", "package")
 
 
 def now(event: str, **fields: object) -> Report:
     """Return a report with the current time."""
     return {"t": time.time(), "event": event, **fields}
+
+
+def as_listening(endpoint: object, node_id: object, settings: Settings) -> Report:
+    """Return the first report of a member, with its settings and the directory of its package."""
+    values = {name: "inf" if value == inf else value for name, value in asdict(settings).items()}
+    package = os.path.dirname(os.path.dirname(__file__))
+    return now("listening", endpoint=str(endpoint), node_id=str(node_id), settings=values, package=package)
 
 
 def as_report(change: Change, before: View | None = None) -> Report:
@@ -138,7 +150,7 @@ def _text(report: Report) -> str:
             return f"alerts: {_summarize_alerts(alerts)}"
         case {"event": event}:
             known = [(key, value) for key, value in report.items() if value is not None]
-            rest = ", ".join(f"{key} {value}" for key, value in known if key not in ("t", "event"))
+            rest = ", ".join(f"{key} {value}" for key, value in known if key not in _NOT_IN_TEXT)
             return f"{event}{': ' * bool(rest)}{rest}"
         case _:
             raise ValueError(f"not a report: {report!r}")

@@ -14,7 +14,7 @@ from rapid.agent.control import MemberControl
 from rapid.agent.events import Events
 from rapid.agent.printable import printable
 from rapid.agent.recorder import Recorder
-from rapid.agent.reports import Report, now
+from rapid.agent.reports import Report, as_listening, now
 from rapid.agent.signals import call_at, end_soon, ending_signals
 from rapid.agent.view_history import ViewHistory
 from rapid.detection.alert import Alert
@@ -113,7 +113,7 @@ class AgentService(MemberControl):
         """Report the events of the member. When cancelled, leave, unless it has a state file."""
         cluster = self._cluster
         await cluster.bind()
-        self._publish(now("listening", endpoint=str(cluster.endpoint), node_id=str(cluster.node_id)))
+        self._publish(as_listening(cluster.endpoint, cluster.node_id, cluster.settings))
         if released is not None:
             await released()
         await cluster.start()
