@@ -12,9 +12,9 @@ from benchmarks.paper.page import datastore, discovery
 from benchmarks.paper.plan import OURS
 from benchmarks.paper.results import Results, label
 from benchmarks.paper.tables import Figure, Table
-from rapid.bench.prediction import MODELS
 from rapid.bench.published import BOOTSTRAP, CRASH, SIZES, VIEWS, Published
 from rapid.bench.tables import NOTHING
+from rapid.bench.virtual import MODELS
 from rapid.simulation.studies.spectrum import PAPER_BOUND
 
 _SYSTEMS = (*OURS, "memberlist", "zookeeper")

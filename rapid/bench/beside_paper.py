@@ -8,20 +8,20 @@ from dataclasses import dataclass, replace
 from functools import partial
 from statistics import median
 
-from rapid.bench import published, simulated
-from rapid.bench.experiments import count_victims
+from rapid.bench import published
+from rapid.bench.experiments import COLD, count_victims
 from rapid.bench.phases import split_sequences
-from rapid.bench.plots import BEGIN, Plot, create_figure, plot_view_sizes, render_svg
-from rapid.bench.prediction import MODELS
+from rapid.bench.plots import BEGIN, Plot, add_legend, create_figure, plot_view_sizes, render_svg
 from rapid.bench.runs import Run
 from rapid.bench.sections import Cell, Section, sections
 from rapid.bench.store import OK
 from rapid.bench.tables import NOTHING, find_title, spread
+from rapid.bench.virtual import CAVEATS, MODELS, SIMULATED
 
 INTRODUCTION = (
     "The paper is Suresh et al., Stable and Consistent Membership at Scale with Rapid, USENIX ATC 2018."
     " A tilde marks a value that was read off a chart. The model is one simulation of the same run, with the"
-    " same timers and number of cores, and with CPU costs that were fitted on a reference machine. All times"
+    f" same settings and number of cores. {CAVEATS[MODELS['rapid']]} Measured times"
     " are real seconds. Slowed timers stretch waiting but not computing, so they cost gossip more time than"
     " Rapid, and a time divided by the factor is not that of an unslowed cluster."
 )
@@ -52,14 +52,30 @@ def list_exhibits(runs: Iterable[Run]) -> Iterator[Exhibit]:
 
 
 def _select(runs: Iterable[Run]) -> Iterator[Run]:
-    """Yield the runs of large clusters. A bootstrap loses the options that apply only after it."""
-    for run in split_sequences(runs):
+    """Yield the runs of large clusters, and of the sizes at which a bootstrap was spread."""
+    runs = [run for run in split_sequences(runs) if run.counts and run.moments and run.system != SIMULATED]
+    spread = {run.nodes for run in runs if run.spread}
+    for run in runs:
         is_large = run.nodes >= _SMALLEST or not run.layout.is_plain
-        if is_large and run.counts and run.moments and run.system != simulated.SYSTEM:
-            if run.experiment == "bootstrap":
-                yield replace(run, options=json.dumps(run.layout.as_options()))
-            elif run.experiment == "crash":
-                yield run
+        if run.experiment in ("bootstrap", COLD) and (is_large or run.nodes in spread):
+            yield _as_series(run)
+        elif run.experiment == "crash" and is_large:
+            yield run
+
+
+def _as_series(run: Run) -> Run:
+    """Move the way in which a bootstrap started into its label, so that one table can show all ways.
+
+    It loses the options that apply only after it.
+    """
+    notes = ["cold"] * (run.experiment == COLD) + [f"spread over {run.spread:g} s"] * bool(run.spread)
+    return replace(
+        run,
+        experiment="bootstrap",
+        variant=f"{run.variant} ({', '.join(notes)})".strip() if notes else run.variant,
+        options=json.dumps(run.layout.as_options()),
+        moments=[replace(one, name="released") if one.name == BEGIN[COLD] else one for one in run.moments],
+    )
 
 
 def _describe_setup(run: Run) -> Exhibit:
@@ -69,9 +85,17 @@ def _describe_setup(run: Run) -> Exhibit:
         ("", "here", "paper"),
         ("machines", run.origin.machine, "100 virtual machines, 200 cores"),
         ("members in a process", sharing if layout.members_per_process > 1 else "1", "1"),
-        ("timers", "defaults" + f" times {layout.slow:g}, in every system" * (layout.slow != 1), "defaults"),
+        (
+            "timers",
+            "defaults, or as labelled" + f", times {layout.slow:g}, in every system" * (layout.slow != 1),
+            "defaults",
+        ),
         ("Rapid runs on", run.origin.python, "Java"),
-        ("the joiners", "listen already, and are released at once", "start 10 s after the seed"),
+        (
+            "the joiners",
+            "warm: they listen already, and are released at once, unless a label says otherwise",
+            "cold: they start 10 s after the seed",
+        ),
         ("sizes are recorded", "at every change", "once a second"),
         ("few voters", "five of the members", "Rapid-C, a separate ensemble"),
         ("Rapid detects a crash", "sooner if connections are refused", "when 4 of the last 10 probes failed"),
@@ -88,7 +112,8 @@ def _bootstrap(section: Section) -> Iterator[Exhibit]:
     )
     yield Exhibit(
         "Figure 7 and table 1: the sizes that members see",
-        "In the paper, Rapid reaches the full size in a few steps, and Memberlist passes through most sizes.",
+        "In the paper, Rapid reaches the full size in a few steps, and Memberlist passes through most sizes."
+        " Its processes start one after another, which adds sizes; 'rapid bench run --spread' imitates that.",
         _tabulate(section, bootstrap_sizes=published.SIZES),
         list(_list_traces(section)),
     )
@@ -110,17 +135,18 @@ def _list_measured(section: Section) -> list[Cell]:
 
 
 def _find_model(section: Section, cell: Cell) -> Cell | None:
-    wanted = MODELS.get(cell.runs[0].system), cell.nodes
-    return next((other for other in section.cells if (other.runs[0].system, other.nodes) == wanted), None)
+    wanted = MODELS.get(cell.runs[0].system), cell.runs[0].variant, cell.nodes
+    found = (one for one in section.cells if (one.runs[0].system, one.runs[0].variant, one.nodes) == wanted)
+    return next(found, None)
 
 
 def _tabulate(section: Section, **quantities: published.Published) -> list[list[str]]:
-    rows = [["system", "N", "runs", "quantity", "measured", "model", "paper"]]
+    rows = [["system", "N", "runs", "quantity", "measured", "model, simulated", "paper"]]
     for name, values in quantities.items():
         for cell in _list_measured(section):
             results = (_format_result(each, name) for each in (cell, _find_model(section, cell)))
             quoted = published.quote(values, cell.runs[0].system, cell.nodes)
-            rows.append([cell.label, str(cell.nodes), cell.outcome, find_title(name), *results, quoted])
+            rows.append([cell.label, str(cell.nodes), cell.tally, find_title(name), *results, quoted])
     return rows
 
 
@@ -148,7 +174,7 @@ def _plot_times(section: Section) -> Plot:
     panel, sizes, labels = figure.subplots(), section.sizes(), list(dict.fromkeys(c.label for c in cells))
     width = 0.8 / len(labels)
     marks: dict[tuple[str, str], list[tuple[float, float]]] = {}
-    legend = {}
+    legend: dict[str, object] = {}
     for cell in cells:
         number = labels.index(cell.label)
         place = sizes.index(cell.nodes) + (number + 0.5) * width - 0.4
@@ -159,10 +185,11 @@ def _plot_times(section: Section) -> Plot:
             legend[cell.label] = bar
         if times:
             panel.vlines(place, min(times), max(times), color="0.2")
+            panel.bar_label(bar, [cell.trouble], fontsize="small", rotation=90, label_type="center")
         else:
             panel.bar_label(bar, ["not formed"], fontsize="small", rotation=90, label_type="center")
         if (model := _find_model(section, cell)) and (predicted := model.column("bootstrap_seconds")):
-            marks.setdefault(("model", "o"), []).append((place - width / 5, median(predicted)))
+            marks.setdefault(("model, simulated", "o"), []).append((place - width / 5, median(predicted)))
         index, row = (
             published.find_counterpart(cell.runs[0].system),
             published.BOOTSTRAP_SECONDS.get(cell.nodes),
@@ -171,19 +198,17 @@ def _plot_times(section: Section) -> Plot:
             marks.setdefault(("paper: 200 cores, not slowed", "D"), []).append(
                 (place + width / 5, row[index])
             )
-    for label, bar in legend.items():
-        bar.set_label(label)
     for (label, marker), points in marks.items():
         face = "white" if marker == "o" else "black"
-        panel.plot(*zip(*points, strict=True), marker, color="black", markerfacecolor=face, label=label)
+        (legend[label],) = panel.plot(*zip(*points, strict=True), marker, color="black", markerfacecolor=face)
     panel.set_xticks(range(len(sizes)), [f"N = {size}" for size in sizes])
     panel.set(ylabel=find_title("bootstrap_seconds"), xlim=(-0.6, len(sizes) - 0.4))
-    panel.set_title(str(cells[0].runs[0].layout), fontsize="medium")
-    panel.legend(fontsize="small", loc="upper left", bbox_to_anchor=(1, 1))
+    panel.set_title(cells[0].runs[0].layout.annotate("bootstrap, warm unless labelled"), fontsize="medium")
+    add_legend(figure, legend)
     caption = (
         "Bars are medians, with a line from minimum to maximum. A pale bar ends where its run was given up."
     )
-    return Plot(render_svg(figure), caption)
+    return Plot(render_svg(figure), caption, "bootstrap")
 
 
 def _measure_wait(run: Run) -> float:

@@ -11,6 +11,7 @@ from statistics import fmean, median
 
 from rapid.bench import results
 from rapid.bench.experiments import count_victims
+from rapid.bench.origin import BEFORE
 from rapid.bench.runs import Run
 from rapid.bench.store import OK
 from rapid.errors import RapidError
@@ -64,10 +65,11 @@ def measured(runs: Iterable[Run]) -> list[Measured]:
     """Combine the successful runs of this library by size. Raises :class:`RapidError` when there are none.
 
     Where runs of one size had different options, those with the options of the last crash count. The runs of
-    the agent count if there are any, and otherwise those of the plain program. Slowed runs, and those whose
-    members shared processes, do not count.
+    the agent count if there are any, and otherwise those of the plain program. Only runs with the default
+    settings and a process for each member count, and at each size only those of the last commit and machine.
     """
-    runs = [run for run in runs if run.layout.is_plain]
+    runs = [run for run in runs if run.layout.is_plain and not (run.variant or run.spread)]
+    runs = [run for run in runs if run.origin.side != BEFORE]
     system = "rapid" if any(run.system == "rapid" for run in runs) else "rapid-embedded"
     by_size: dict[int, list[Run]] = {}
     for run in runs:
@@ -81,6 +83,8 @@ def measured(runs: Iterable[Run]) -> list[Measured]:
 
 
 def _combined(nodes: int, runs: Sequence[Run]) -> Measured:
+    last = runs[-1].origin
+    runs = [run for run in runs if (run.origin.code, run.origin.machine) == (last.code, last.machine)]
     crashes = [run for run in runs if run.experiment == CRASH]
     options: dict[str, float] = json.loads((crashes or runs)[-1].options)
     alike = [run for run in runs if run.experiment == BOOTSTRAP or json.loads(run.options) == options]

@@ -1,4 +1,4 @@
-"""Exports another version of the package from git, for ``--commit``."""
+"""Exports another version of the package from git, for ``--commit`` and ``--against``."""
 
 from __future__ import annotations
 
@@ -31,17 +31,19 @@ class Export:
     settings: str
 
 
-def export(revision: str, into: Path) -> Export:
+def export(revision: str, into: Path, option: str = "--commit") -> Export:
     """Export a revision of this checkout or, for an installed package, of the working directory's.
 
     The revision runs with the installed libraries and with the harness's own plain program, so that only
-    the package differs. Raises RapidError if git does not find it or if it cannot be imported.
+    the package differs. Raises RapidError, which names ``option``, if git does not find the revision or if it
+    cannot be imported.
     """
+    given = f"{option} {revision}"
     repository = ROOT if is_checkout() and (ROOT / ".git").exists() else Path.cwd()
-    repository = Path(_git(revision, repository, "rev-parse", "--show-toplevel").decode().strip())
+    repository = Path(_git(given, repository, "rev-parse", "--show-toplevel").decode().strip())
     arguments = ("rev-parse", "--verify", "--short=12", "--end-of-options", f"{revision}^{{commit}}")
-    commit = _git(revision, repository, *arguments).decode().strip()
-    with tarfile.open(fileobj=io.BytesIO(_git(revision, repository, "archive", commit, "rapid"))) as archive:
+    commit = _git(given, repository, *arguments).decode().strip()
+    with tarfile.open(fileobj=io.BytesIO(_git(given, repository, "archive", commit, "rapid"))) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(into)
     harness = Path(__file__).parent
@@ -54,19 +56,19 @@ def export(revision: str, into: Path) -> Export:
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         cause = done.stderr.strip().rpartition("\n")[2]
-        raise RapidError(f"--commit {revision}: this version cannot be imported: {cause}")
+        raise RapidError(f"{given}: this version cannot be imported: {cause}")
     return Export(into, commit, *json.loads(done.stdout))
 
 
-def _git(revision: str, repository: Path, *arguments: str) -> bytes:
+def _git(given: str, repository: Path, *arguments: str) -> bytes:
     try:
         done = subprocess.run(["git", "-C", repository, *arguments], capture_output=True, check=False)
     except FileNotFoundError:
-        raise RapidError(f"--commit {revision}: the command git is missing; install it") from None
+        raise RapidError(f"{given}: the command git is missing; install it") from None
     if done.returncode != 0:
         cause = done.stderr.decode(errors="replace").strip().removeprefix("fatal: ")
         raise RapidError(
-            f"--commit {revision}: git does not find it in {repository} ({cause}); expected a revision of"
+            f"{given}: git does not find it in {repository} ({cause}); expected a revision of"
             " this project, and a working directory in its checkout"
         )
     return done.stdout

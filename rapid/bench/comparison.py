@@ -1,18 +1,17 @@
-"""Compares samples: which has the smaller median, by how much, and how significant that is."""
+"""Pairs the series that are to be compared, such as two commits or two variants, and tabulates the ratios."""
 
 from __future__ import annotations
 
-import math
-import statistics
+import json
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from rapid.bench.experiments import NOISE
-from rapid.bench.phases import split_sequences
-from rapid.bench.results import FAULTS, compute_values
+from rapid.bench.origin import AFTER, BEFORE
+from rapid.bench.ratio import FEWEST_RUNS, difference, estimate_ratio
+from rapid.bench.results import FAULTS
 from rapid.bench.runs import Run
-from rapid.bench.sections import Cell, Section
-from rapid.bench.store import OK
+from rapid.bench.sections import Cell, Section, sections
 from rapid.bench.tables import NOTHING, find_title, spread
 from rapid.errors import RapidError
 
@@ -24,76 +23,120 @@ HEADLINES = {
     **dict.fromkeys((*FAULTS, *NOISE), "healthy_removed"),
 }
 """The number that ranks the systems in each experiment. Smaller is better."""
-_LIKELY, _CLEAR = 0.1, 0.02
-"""The p-values below which a difference is called likely and clear."""
+RATIO_HEADERS = ("EXPERIMENT", "N", "SYSTEM", "AGAINST", "MEASURED", "RATIO", "VERDICT", "NOTE")
+COMPARE_HEADERS = (
+    *("EXPERIMENT", "SYSTEM", "N", "MEASURED", "BEFORE", "AFTER"),
+    *("CHANGE", "RATIO", "HOW SURE", "NOTE"),
+)
 
 
-class Difference(NamedTuple):
-    """How the median of one sample differs from that of another."""
+class Pair(NamedTuple):
+    """A series, and the one that it is divided by."""
 
-    share: float | None
-    """The change relative to the first median. None when that is 0."""
-    luck: float
-    """The p-value: the probability of such a difference if both samples had the same distribution."""
+    before: Cell
+    after: Cell
 
-    def __str__(self) -> str:
-        if self.share is None:
-            return NOTHING
-        return f"{100 * self.share:+.0f} %"
+    def read(self, name: str) -> tuple[list[float], list[float]]:
+        """Return one result from the successful runs of both series."""
+        if not self._uses_all:
+            return self.before.column(name), self.after.column(name)
+        before, after = ([each[name] for each in cell.all_values if name in each] for cell in self)
+        return before, after
 
     @property
-    def certainty(self) -> str:
-        """The significance of the difference, as text."""
-        degree = "clear" if self.luck < _CLEAR else "likely" if self.luck < _LIKELY else "not sure"
-        return f"{degree} (p = {self.luck:.2g})"
+    def _uses_all(self) -> bool:
+        """Whether too few runs would remain without the disturbed ones."""
+        return any(cell.disturbed and len(cell.successful) - cell.disturbed < FEWEST_RUNS for cell in self)
+
+    @property
+    def note(self) -> str:
+        """What weakens the comparison."""
+        notes = ["simulated"] * self.after.runs[0].is_simulated
+        if any(cell.failed for cell in self):
+            notes.append(f"{self.after.failed} against {self.before.failed} failed")
+        if disturbed := self.before.disturbed + self.after.disturbed:
+            notes.append(f"{disturbed} disturbed, {'included' if self._uses_all else 'left out'}")
+        commands = [{run.origin.begun for run in cell.runs} for cell in self]
+        if commands[0] != commands[1] and not self.after.runs[0].is_simulated:
+            notes.append("not in turn")
+        return "; ".join(notes)
+
+    def list_warnings(self) -> Iterator[str]:
+        """Yield the reasons why two commits' series may differ for another cause than their code."""
+        old, new = (cell.counted[-1] for cell in self)
+        first, second = (run.origin.circumstances.describe() for run in (old, new))
+        differing = [name for name in first if first[name] != second[name]]
+        if {"machine", "python", "network"}.intersection(differing):
+            yield "the machines differ, so the times do not compare the commits"
+        for name in ("libraries", "environment", "limit"):
+            if name in differing:
+                before, after = (side[name] or f"the default {name}" for side in (first, second))
+                yield f"the conditions differ: {before} before, {after} after"
+        if new.is_own and new.sources is not None and old.sources == new.sources:
+            yield "both sides ran the same sources"
 
 
-def difference(before: Sequence[float], after: Sequence[float]) -> Difference:
-    """Compare two samples, neither of them empty, by their medians and the rank test of Mann and Whitney."""
-    first, second = statistics.median(before), statistics.median(after)
-    share = 0.0 if first == second else (second - first) / first if first else None
-    wins = sum((a > b) + (a == b) / 2 for a in before for b in after)
-    pairs = len(before) * len(after)
-    deviation = math.sqrt(pairs * (len(before) + len(after) + 1) / 12)
-    # the normal distribution is continuous and the number of wins is not: hence one half less
-    distance = max(0.0, abs(wins - pairs / 2) - 0.5) / deviation
-    return Difference(share, 2 * statistics.NormalDist().cdf(-distance))
+def find_headline(experiment: str) -> str:
+    """Return the main quantity of an experiment."""
+    return HEADLINES.get(experiment, "bootstrap_seconds")
 
 
-def summary(sections: Iterable[Section]) -> tuple[list[str], list[list[str]]]:
-    """Return a table of the best system for each experiment and size, with its lead over the next one."""
-    header = ["experiment", "N", "measured", "best", "median", "next", "median", "difference", "how sure"]
+def pair_series(section: Section) -> Iterator[Pair]:
+    """Pair each series with its baseline: the other commit, or else a variant, or else the first peer."""
+    for nodes in section.sizes():
+        cells = [cell for cell in section.cells if cell.nodes == nodes and cell.counted]
+        for cell in cells:
+            baselines = _list_baselines(cell.runs[0], cells)
+            if baselines and baselines[0] is not cell:
+                yield Pair(baselines[0], cell)
+
+
+def _list_baselines(run: Run, cells: Sequence[Cell]) -> list[Cell]:
+    """Return the series that a run's could be compared with, the best first."""
+    alike = [cell for cell in cells if cell.runs[0].system == run.system]
+    if run.origin.side and run.is_own:
+        wanted = run.variant, BEFORE
+        return [cell for cell in alike if (cell.runs[0].variant, cell.runs[0].origin.side) == wanted]
+    if len(alike) > 1 or run.is_simulated:
+        return sorted(alike, key=lambda cell: not _has_defaults(cell.runs[0]))
+    real = [cell for cell in cells if not cell.runs[0].is_simulated and cell.runs[0].origin.side != BEFORE]
+    return sorted(real, key=lambda cell: not _has_defaults(cell.runs[0]))
+
+
+def _has_defaults(run: Run) -> bool:
+    return bool(json.loads(run.changes).items() <= json.loads(run.origin.settings).items())
+
+
+def tabulate_ratios(found: Iterable[Section]) -> list[list[str]]:
+    """Return a row of ``RATIO_HEADERS`` for the main quantity of each pair."""
     rows = []
-    for section in sections:
-        experiment = section.conditions.experiment
-        name = HEADLINES.get(experiment, "bootstrap_seconds")
-        for nodes in section.sizes():
-            cells = [
-                cell
-                for cell in section.cells
-                if cell.nodes == nodes and cell.column(name) and any(run.is_real for run in cell.runs)
-            ]
-            ranked = sorted(cells, key=lambda cell: statistics.median(cell.column(name)))
-            if ranked:
-                case = ranked[0].runs[0].layout.annotate(experiment)
-                rows.append([case, str(nodes), find_title(name), *_lead(ranked, name)])
-    return header, rows
+    for section in found:
+        name = find_headline(section.conditions.experiment)
+        for pair in pair_series(section):
+            if not pair.after.runs[0].measurements:  # a script's cases are no variants of each other
+                ratio = estimate_ratio(*pair.read(name))
+                case = [section.case, str(pair.after.nodes), pair.after.name, _shorten(pair)]
+                rows.append([*case, find_title(name), str(ratio), ratio.verdict, pair.note])
+    return rows
 
 
-def _lead(ranked: Sequence[Cell], name: str) -> Iterator[str]:
-    best, *others = ranked
-    yield from (best.label, spread(best.column(name)))
-    if others:
-        lead = difference(best.column(name), others[0].column(name))
-        yield from (others[0].label, spread(others[0].column(name)), str(lead), lead.certainty)
-    else:
-        yield from [""] * 4
+def _shorten(pair: Pair) -> str:
+    """Return the name of the baseline without the system, if both series have the same."""
+    system = f"{pair.after.runs[0].system} "
+    return pair.before.name.removeprefix(system)
 
 
 def two_commits(before: Sequence[Run], after: Sequence[Run] | None) -> tuple[list[Run], list[Run]]:
-    """Return the runs of the last commit in each of two files, or of the last two commits in one file."""
+    """Return the runs of the last commit in each of two files, or of the last two commits in one file.
+
+    If the last command in one file ran two versions in turn, these are the two.
+    """
     if after is not None:
         return _of_commit(before, -1), _of_commit(after, -1)
+    if before and (pair := before[-1].origin.pair):
+        sides = ([r for r in before if (r.origin.pair, r.origin.side) == (pair, s)] for s in (BEFORE, AFTER))
+        if all(found := list(sides)):
+            return found[0], found[1]
     return _of_commit(before, -2), _of_commit(before, -1)
 
 
@@ -101,42 +144,51 @@ def _of_commit(runs: Sequence[Run], place: int) -> list[Run]:
     commits = list(dict.fromkeys(run.origin.code for run in runs))
     if len(commits) < -place:
         raise RapidError(
-            f"no commit to compare: {len(commits)} measured; run 'rapid bench run' on another one, or name a"
-            " second file"
+            f"no commit to compare: {len(commits)} measured; add --against REVISION to 'rapid bench run', or"
+            " name a second file"
         )
     return [run for run in runs if run.origin.code == commits[place]]
 
 
-def comparison(before: Iterable[Run], after: Iterable[Run]) -> list[list[str]]:
-    """Return a row for each number that both have for the same experiment, system, size and options."""
-    first, second = _values(before), _values(after)
-    rows = []
-    for key, samples in first.items():
-        for name, sample in samples.items():
-            if other := second.get(key, {}).get(name):
-                change = difference(sample, other)
-                experiment, system, nodes, _ = key
-                rows.append(
-                    [
-                        experiment,
-                        system,
-                        str(nodes),
-                        find_title(name),
-                        spread(sample),
-                        spread(other),
-                        str(change),
-                        change.certainty,
-                    ]
-                )
-    return rows
+def match_series(before: Iterable[Run], after: Iterable[Run]) -> list[Pair]:
+    """Pair the series that have the same experiment, system, variant, size and options.
+
+    If a side has such a series under several conditions, the one with the latest run counts.
+    """
+    first, second = _index_series(before), _index_series(after)
+    return [Pair(cell, second[key]) for key, cell in first.items() if key in second]
 
 
-def _values(runs: Iterable[Run]) -> dict[tuple[str, str, int, str], dict[str, list[float]]]:
-    found: dict[tuple[str, str, int, str], dict[str, list[float]]] = {}
-    for run in split_sequences(runs):
-        if run.outcome == OK:
-            system = run.layout.annotate(f"{run.system} {run.variant}".strip())
-            samples = found.setdefault((run.experiment, system, run.nodes, run.options), {})
-            for name, value in compute_values(run).items():
-                samples.setdefault(name, []).append(value)
+def count_series(runs: Iterable[Run]) -> int:
+    """Return the number of series with a result, counting each size and set of conditions."""
+    return sum(bool(cell.counted) for one in sections(runs, compare_commits=False) for cell in one.cells)
+
+
+def _index_series(runs: Iterable[Run]) -> dict[tuple[object, ...], Cell]:
+    found: dict[tuple[object, ...], Cell] = {}
+    for cell in (cell for section in sections(runs, compare_commits=False) for cell in section.cells):
+        run = cell.runs[-1]
+        key = run.experiment, run.system, run.variant, run.nodes, run.options
+        if cell.counted and (key not in found or found[key].runs[-1].id < run.id):
+            found[key] = cell
     return found
+
+
+def comparison(pairs: Iterable[Pair]) -> list[list[str]]:
+    """Return a row of ``COMPARE_HEADERS`` for each number of each pair, or one row if a side has none."""
+    rows = []
+    for pair in pairs:
+        old, new = (cell.runs[0] for cell in pair)
+        system = f"{new.system} {new.variant}".strip()
+        if (old.system, old.variant) != (new.system, new.variant):
+            system += f" against {_shorten(pair)}"
+        columns = ([name for values in cell.values for name in values] for cell in pair)
+        before, after = map(dict.fromkeys, columns)
+        # the load of other programs is no result, and the note has it
+        names = [name for name in before if name in after and name != "others_cpu"]
+        for name in names or [*before, *after, find_headline(new.experiment)][:1]:
+            samples = pair.read(name)
+            ratio, change = estimate_ratio(*samples), str(difference(*samples)) if all(samples) else NOTHING
+            case = [new.experiment, new.layout.annotate(system), str(new.nodes), find_title(name)]
+            rows.append([*case, *map(spread, samples), change, str(ratio), ratio.verdict, pair.note])
+    return rows

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
 from collections.abc import Sequence
@@ -12,6 +11,7 @@ from typing import Protocol
 
 from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.bench.addresses import free_addresses
+from rapid.bench.environment import make_environment
 from rapid.bench.meter import Moment, measure
 from rapid.bench.network import Direction, Network, inbound
 from rapid.bench.store import HostRecord
@@ -89,6 +89,7 @@ class LocalDeployment:
         self._network = network
         self._source = source
         self._logs = logs
+        self._environment = make_environment(keep_logs=logs is not None)
         self._hosts = {f"{host.address}:{_PORT}": host for host in network.hosts} if network else {}
 
     def allocate(self, count: int) -> list[str]:
@@ -102,9 +103,7 @@ class LocalDeployment:
             log = self._logs / f"{len(self.fleet.agents)}-{name}.log".replace(":", "-")
             command = ["sh", "-c", 'exec "$@" 2>"$0"', str(log), *command]
         host = self._hosts.get(address)
-        # a secret in the user's shell would turn TLS on for the agent, and for no other peer
-        environment = {key: value for key, value in os.environ.items() if not key.startswith("RAPID_SECRET")}
-        return await self.fleet.launch(host.command(*command) if host else command, name, environment)
+        return await self.fleet.launch(host.command(*command) if host else command, name, self._environment)
 
     def release(self, agents: Sequence[AgentProcess]) -> None:
         for agent in agents:

@@ -15,6 +15,8 @@ Steps = Callable[[Trial, Options], Awaitable[None]]
 
 COLD = "bootstrap-cold"
 """The name of ``bootstrap`` with ``--cold``. It differs, so that no table or figure mixes them."""
+START = {"bootstrap": "warm", COLD: "cold"}
+"""A warm bootstrap begins with running processes, and a cold one includes their start."""
 
 
 class Experiment(NamedTuple):
@@ -135,8 +137,8 @@ NOISE = {"noise-20": 20, "noise-30": 30}
 """The experiments with loss on all links, and its percentage."""
 
 EXPERIMENTS = {
-    "bootstrap": Experiment("N processes join at once", bootstrap, ("settle",)),
-    COLD: Experiment("N processes are started at once, and join", bootstrap_cold, ("settle",)),
+    "bootstrap": Experiment("N processes join at once; warm, since they run already", bootstrap, ("settle",)),
+    COLD: Experiment("N processes are started at once, and join; cold", bootstrap_cold, ("settle",)),
     "crash": Experiment("some of them are killed", _form_first(crash), ("settle", "fraction")),
     "freeze": Experiment("some of them stop answering", _form_first(freeze), ("settle", "fraction")),
     "idle": Experiment("nothing happens", _form_first(idle), ("settle", "window")),
@@ -169,6 +171,8 @@ EXPERIMENTS = {
 }
 ANY_LAYOUT = ("bootstrap", "crash", "freeze", "idle", "bootstrap-crash", "lifecycle")
 """The experiments in which members can share processes, and timers can be slowed."""
+FORMING = ("bootstrap", COLD, *SEQUENCES)
+"""The experiments that time the joins, and to which ``--spread`` applies."""
 GROUPS = {
     "all": tuple(name for name in EXPERIMENTS if name not in (*SEQUENCES, *NOISE)),
     "noise": tuple(NOISE),

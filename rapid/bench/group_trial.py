@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from rapid.agent.fleet import AgentProcess
 from rapid.bench.deployment import Deployment
 from rapid.bench.experiments import count_victims
-from rapid.bench.peers import named
 from rapid.bench.progress import Progress
 from rapid.bench.store import Plan, Process
 from rapid.bench.trial import FOUNDER, JOINER, Trial
@@ -18,7 +17,7 @@ class GroupTrial(Trial):
     """A trial in which each agent is a process with a group of members."""
 
     def __init__(self, deployment: Deployment, plan: Plan, limit: float, progress: Progress) -> None:
-        super().__init__(deployment, named(plan.system), plan.nodes, limit, plan.number, progress)
+        super().__init__(deployment, plan, limit, progress)
         self._layout = plan.layout
         self._victims = count_victims(plan.nodes, dict(plan.options))
         self._addresses: list[str] = []
@@ -63,12 +62,18 @@ class GroupTrial(Trial):
     async def agree(self, size: int) -> None:
         await self._wait_for_size(size, self.members)
 
+    async def _release(self, joiners: Sequence[AgentProcess]) -> None:
+        """Each member waits for its own delay, so that those of one process do not join together."""
+        self.deployment.release(joiners)
+        await self.wait(max(self._delays), "spreading the joiners")
+
     async def _start_group(self, group: range) -> None:
         addresses = self._addresses[group.start : group.stop]
         options = ["--slow", str(self._layout.slow), *self.peer.role_options(group.start)]
-        if self.peer.gives_up:
-            # the trial's limit comes first, so that a failed run records how far it got
-            options += ["--join-timeout", f"{2 * self.limit:g}"]
+        # the trial's limit comes first, so that a failed run records how far it got
+        options += self._list_setting_options(2 * self.limit)
+        if self._spread:
+            options += [f"--delay={self._delays[index]:f}" for index in group]
         command = self.peer.group_command(addresses, self._seed, *options)
         agent = await self._launch(addresses[0], JOINER if group.start else FOUNDER, command, addresses[0])
         self._groups[agent] = group

@@ -12,18 +12,42 @@ import sys
 import time
 from dataclasses import asdict, dataclass
 from importlib.metadata import PackageNotFoundError, distribution, version
+from typing import NamedTuple
 
 from rapid import __version__
-from rapid.bench.checkout import ROOT, is_checkout
+from rapid.bench.checkout import ROOT, digest_sources, is_checkout
 from rapid.bench.meter import processor_name
 from rapid.settings import Settings
 
 _LIBRARIES = ("grpcio", "protobuf", "structlog", "uvloop", "xxhash")
+BEFORE, AFTER = "before", "after"
+
+
+class Circumstances(NamedTuple):
+    """Where and how a command ran. Runs under different circumstances are never pooled."""
+
+    machine: str
+    python: str
+    network: str
+    libraries: str
+    environment: str
+    limit: float | None
+
+    def describe(self) -> dict[str, str]:
+        """Return a text for each field, which is empty if the field has no content."""
+        return {
+            "machine": self.machine,
+            "python": self.python,
+            "network": f"network: {self.network}",
+            "libraries": ", ".join(f"{name} {one}" for name, one in json.loads(self.libraries).items()),
+            "environment": " ".join(f"{name}={one}" for name, one in json.loads(self.environment).items()),
+            "limit": "" if self.limit is None else f"limit {self.limit:g}",
+        }
 
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """One call of ``rapid bench run``. ``libraries`` and ``settings`` are JSON objects.
+    """One version in one call of ``rapid bench run``. ``libraries`` and the default ``settings`` are JSON.
 
     ``code`` identifies the sources: the commit, plus a digest of uncommitted changes outside the docs. A
     package without a known commit has its version plus a digest of its sources.
@@ -41,6 +65,28 @@ class Origin:
     libraries: str
     settings: str
     network: str
+    sources: str = ""
+    """The digest of the package at the start. This field and the next are empty in formats 1 to 4."""
+    environment: str = "{}"
+    """The members' variables that change their speed, as JSON."""
+    step_limit: float | None = None
+    """The value of ``--limit``, if it was given. It decides which slow runs count as failed."""
+    side: str = ""
+    """``BEFORE`` or ``AFTER`` if this version ran in turn with another, whose ``code`` is ``other_code``."""
+    other_code: str = ""
+
+    @property
+    def circumstances(self) -> Circumstances:
+        """The conditions that have nothing to do with the code."""
+        return Circumstances(
+            self.machine, self.python, self.network, self.libraries, self.environment, self.step_limit
+        )
+
+    @property
+    def pair(self) -> str:
+        """The two versions that ran in turn, or an empty text."""
+        codes = (self.code, self.other_code) if self.side == AFTER else (self.other_code, self.code)
+        return " against ".join(codes) if self.side else ""
 
     @property
     def machine(self) -> str:
@@ -64,6 +110,7 @@ def origin(network: str) -> Origin:
         libraries=json.dumps({name: found for name in _LIBRARIES if (found := _installed(name))}),
         settings=json.dumps(asdict(Settings.lan())),
         network=network,
+        sources=digest_sources(ROOT / "rapid"),
     )
 
 

@@ -72,6 +72,11 @@ class Peer:
         """Whether it has a program that runs several members, and can slow their timers."""
         return bool(self.module) or self.folder.startswith(("memberlist", "kinship", "release"))
 
+    @property
+    def takes_settings(self) -> bool:
+        """Whether it is a version of this library, and accepts ``--set``."""
+        return bool(self.module) or self.folder.startswith("release")
+
     def build_command(self, into: Path = BUILT) -> list[str]:
         """Return the command that builds the peer. Repeating a build is cheap."""
         if self.module:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import io
 import statistics
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterator, Mapping, Sequence
+from textwrap import fill
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from rapid.bench.experiments import COLD, NOISE
-from rapid.bench.results import FAULTS
+from rapid.bench.experiments import COLD, NOISE, START
+from rapid.bench.results import FAULTS, is_disturbed
 from rapid.bench.runs import Process, Run
-from rapid.bench.sections import Cell, Section
+from rapid.bench.sections import Cell, Section, list_caveats
 from rapid.bench.store import OK
 from rapid.bench.tables import find_title
 from rapid.bench.trial import FAULTY
@@ -22,10 +23,11 @@ if TYPE_CHECKING:
 
 
 class Plot(NamedTuple):
-    """A figure and its caption."""
+    """A figure, its caption, and a name for its file."""
 
     svg: str
     caption: str
+    name: str
 
 
 TIMES_OF = {
@@ -54,7 +56,7 @@ BEGIN = {
     **dict.fromkeys((*FAULTS, *NOISE), "struck"),
 }
 _EVENTS = {
-    "bootstrap": "all began to join",
+    "bootstrap": "the release of the joiners",
     COLD: "the first process started",
     "crash": "the kill",
     "freeze": "the freeze",
@@ -62,6 +64,9 @@ _EVENTS = {
 }
 _WIDE = 20
 """The ratio of the largest to the smallest time above which the axis is logarithmic."""
+_MARKERS = "os^Dv"
+_LETTER = 0.075
+"""The inches of a letter in a legend."""
 
 
 def plots(section: Section) -> Iterator[Plot]:
@@ -83,66 +88,95 @@ def _distributions(section: Section, what: str) -> Plot:
     # simulated sizes far beyond those of processes would need panels of their own
     real = sorted({cell.nodes for cell in cells if any(run.is_real for run in cell.counted)})
     real = real or sorted({cell.nodes for cell in cells})
-    figure = create_figure(max(6.0, 3.2 * len(real)), 3.2)
+    figure, lines = create_figure(max(6.0, 3.2 * len(real)), 3.2), {}
     panels = figure.subplots(1, len(real), sharey=True, squeeze=False)[0]
+    cells = [cell for cell in cells if cell.nodes in real]
     for panel, nodes in zip(panels, real, strict=True):
         shown = [cell for cell in cells if cell.nodes == nodes]
         for cell in shown:
             times = cell.times
             reached = sorted(time for time in times if time is not None)
             shares = [(count + 1) / len(times) for count in range(len(reached))]
-            color = _color(section, cell.label)
-            panel.step([0.0, *reached], [0.0, *shares], where="post", label=cell.label, color=color)
+            style = _choose_style(section, cell)
+            (lines[cell.label],) = panel.step([0.0, *reached], [0.0, *shares], where="post", **style)
         _time_axis(panel, [time for cell in shown for time in cell.times if time is not None])
-        panel.set_title(f"N = {nodes}")
-        panel.set_ylim(0, 1.02)
-        panel.legend(fontsize="small")
+        panel.set(title=f"N = {nodes}", xlabel="seconds", ylim=(0, 1.02))
     panels[0].set_ylabel("share of the members")
-    figure.supxlabel("seconds", fontsize="medium")
+    _finish(figure, section, cells, lines)
     sizes = ", ".join(map(str, real))
     caption = f"Distribution of the {what}; N = {sizes}; {section.number_of_runs()} of each."
     if section.failed():
         caption += " Failed runs are among them: a process that never had that view keeps its curve below 1."
-    return Plot(render_svg(figure), caption)
+    return Plot(render_svg(figure), " ".join([caption, *list_caveats(cells)]), "distribution")
 
 
 def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
     """Plot results against cluster size: medians, with bars from minimum to maximum."""
     shown = [name for name in names if any(cell.column(name) for cell in section.cells)]
-    figure = create_figure(max(6.0, 3.6 * len(shown)), 3.4)
+    counted, sizes = [cell for cell in section.cells if cell.counted], section.sizes()
+    labels = list(dict.fromkeys(cell.label for cell in counted))
+    figure, lines = create_figure(max(6.0, 3.6 * len(shown)), 3.4), {}
+    # the series stand side by side, so that equal values and their bars stay visible
+    width = max(2.0, sizes[-1] / sizes[0])
+    gap = width ** min(0.025, 0.15 / len(labels))
     for panel, name in zip(figure.subplots(1, len(shown), squeeze=False)[0], shown, strict=True):
-        sizes = set()
-        for label in section.labels():
-            cells = [cell for cell in section.cells if cell.label == label and cell.column(name)]
-            if not cells:
-                continue
+        for number, label in enumerate(labels):
+            series = [cell for cell in counted if cell.label == label]
+            cells = [cell for cell in series if cell.column(name)]
             columns = [cell.column(name) for cell in cells]
             middle = [statistics.median(column) for column in columns]
             below = [median - min(column) for median, column in zip(middle, columns, strict=True)]
             above = [max(column) - median for median, column in zip(middle, columns, strict=True)]
-            sizes |= {cell.nodes for cell in cells}
-            panel.errorbar(
-                [cell.nodes for cell in cells],
-                middle,
-                [below, above],
-                marker="o",
-                capsize=3,
-                label=label,
-                color=_color(section, label),
-            )
+            places = [cell.nodes * gap ** (number - (len(labels) - 1) / 2) for cell in cells]
+            style = _choose_style(section, series[0]) | {"marker": _MARKERS[number % len(_MARKERS)]}
+            lines[label] = panel.errorbar(places, middle, [below, above], capsize=3, **style)[0]
         panel.set_title(find_title(name), fontsize="medium")
         panel.set_xscale("log")
-        panel.set_xticks(sorted(sizes), [str(size) for size in sorted(sizes)])
+        panel.set_xticks(sizes, [str(size) for size in sizes])
         panel.minorticks_off()
-        panel.set_xlabel("N")
-        panel.set_ylim(bottom=0)
-        panel.legend(fontsize="small")
-    sizes_text = ", ".join(map(str, section.sizes()))
-    return Plot(
-        render_svg(figure),
-        f"Medians over the successful runs, with bars from minimum to maximum; N ="
-        f" {sizes_text}; {section.number_of_runs()} of each, {section.failed()} failed in all.",
+        highest = max(value for cell in counted for value in cell.column(name))
+        panel.set(xlabel="members", xlim=(sizes[0] / width**0.15, sizes[-1] * width**0.15))
+        panel.set_ylim(0, 1.08 * highest or 1)
+        if all(value == int(value) for cell in counted for value in cell.column(name)):
+            panel.locator_params(axis="y", integer=True)
+    _finish(figure, section, counted, lines)
+    caption = (
+        "Medians over the successful runs, with bars from minimum to maximum;"
+        f" N = {', '.join(map(str, sizes))};"
+        f" {section.number_of_runs()} of each, {section.failed()} failed in all."
     )
+    return Plot(render_svg(figure), " ".join([caption, *list_caveats(counted)]), "sizes")
+
+
+def _finish(figure: Figure, section: Section, cells: Sequence[Cell], lines: Mapping[str, Any]) -> None:
+    """Add the title and the legend, which marks what a reader must know about each series."""
+    figure.suptitle(_name_case(section.cells[0].runs[0]), fontsize="medium")
+    entries = {}
+    for label, line in lines.items():
+        series = [cell for cell in cells if cell.label == label]
+        counts = {"failed": sum(c.failed for c in series), "disturbed": sum(c.disturbed for c in series)}
+        notes = ["virtual time"] * series[0].runs[0].is_simulated
+        notes += [f"{count} {what}" for what, count in counts.items() if count]
+        entries[label + f" ({', '.join(notes)})" * bool(notes)] = line
+    add_legend(figure, entries)
+
+
+def add_legend(figure: Figure, entries: Mapping[str, Any]) -> None:
+    """Put a legend below the panels, where it covers nothing, and make room for it."""
+    width, height = figure.get_size_inches()
+    widest = 0.7 + _LETTER * max(map(len, entries))
+    columns = max(1, min(len(entries), int(width / widest)))
+    figure.set_size_inches(max(width, widest), height + 0.2 * -(-len(entries) // columns))
+    figure.legend(
+        entries.values(), entries, loc="outside lower center", ncols=columns, fontsize="small", frameon=False
+    )
+
+
+def _name_case(run: Run) -> str:
+    if run.experiment not in START:
+        return run.layout.annotate(run.experiment)
+    spread = f", spread over {run.spread:g} s" * bool(run.spread)
+    return run.layout.annotate(f"{START[run.experiment]} bootstrap{spread}")
 
 
 def plot_view_sizes(shown: list[Run], begin: str) -> Plot:
@@ -165,7 +199,10 @@ def plot_view_sizes(shown: list[Run], begin: str) -> Plot:
         for name in (begin, "healed"):
             for moment in (moment for moment in run.moments if moment.name == name):
                 panel.axvline(moment.at - zero, color="0.4", linestyle=":", linewidth=1)
-        panel.set_title(run.system + ", failed" * (run.outcome != OK), fontsize="medium")
+        notes = ", virtual time" * run.is_simulated + ", failed" * (run.outcome != OK)
+        panel.set_title(
+            fill(run.describe() + notes + ", disturbed" * is_disturbed(run), 36), fontsize="medium"
+        )
         panel.tick_params(labelbottom=True)
         panel.grid(axis="y", color="0.92")
     for panel in panels[len(shown) :]:
@@ -173,8 +210,7 @@ def plot_view_sizes(shown: list[Run], begin: str) -> Plot:
     low, high = panels[0].get_ylim()
     panels[0].set(xlim=(start, end), ylim=(low - 0.5, high + 0.5))
     panels[0].locator_params(axis="y", integer=True, min_n_ticks=1)
-    if not shown[0].layout.is_plain:
-        figure.suptitle(f"N = {shown[0].nodes}, {shown[0].layout}", fontsize="medium")
+    figure.suptitle(f"{_name_case(shown[0])}, N = {shown[0].nodes}", fontsize="medium")
     figure.supylabel("members in the view", fontsize="medium")
     figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize="medium")
     notes = " A process without a view yet is at 0." * (experiment in ("bootstrap", COLD))
@@ -184,7 +220,8 @@ def plot_view_sizes(shown: list[Run], begin: str) -> Plot:
     return Plot(
         render_svg(figure),
         f"The size of each process's view, with a dot for each new view, since the moment '{begin}';"
-        f" N = {shown[0].nodes}; one run of each system, the first successful one.{notes}",
+        f" N = {shown[0].nodes}; one run of each series, the first successful one.{notes}",
+        "views",
     )
 
 
@@ -217,7 +254,7 @@ def _find_time(run: Run, name: str) -> float:
 
 
 def _first_runs(section: Section) -> Iterator[Run]:
-    """Yield one run per real system, at the largest size that most systems have."""
+    """Yield one run per real series, at the largest size that most series have."""
     good: dict[int, list[Cell]] = {}
     for cell in section.cells:
         if any(run.outcome == OK and run.is_real for run in cell.runs):
@@ -225,12 +262,15 @@ def _first_runs(section: Section) -> Iterator[Run]:
     if good:
         nodes = max(good, key=lambda size: (len(good[size]), size))
         for cell in good[nodes]:
-            yield next(run for run in cell.runs if run.outcome == OK)
+            yield cell.used[0]
 
 
-def _color(section: Section, label: str) -> str:
-    """Return the color of a system, which is the same in all figures of a section."""
-    return f"C{section.labels().index(label) % 10}"
+def _choose_style(section: Section, cell: Cell) -> dict[str, Any]:
+    """Return the style of a series, which is the same in all figures of a section. Simulations are dashed."""
+    turn, color = divmod(section.labels().index(cell.label), 10)
+    if cell.runs[0].is_simulated:
+        return {"color": f"C{color}", "linestyle": "--", "markerfacecolor": "white"}
+    return {"color": f"C{color}", "linestyle": ("-", ":", "-.")[turn % 3]}
 
 
 def _time_axis(panel: Axes, times: list[float]) -> None:

@@ -6,10 +6,10 @@ import time
 from dataclasses import replace
 
 from rapid.agent.fleet import Overdue
-from rapid.bench.embedded.group import slow_settings
+from rapid.bench.embedded.settings import slow_settings
 from rapid.bench.experiments import SEQUENCES, count_victims
 from rapid.bench.meter import Moment
-from rapid.bench.peers import PEERS, named
+from rapid.bench.peers import named
 from rapid.bench.progress import Progress
 from rapid.bench.store import Plan, Process
 from rapid.bench.trial import FOUNDER, JOINER
@@ -17,8 +17,6 @@ from rapid.simulation import Processors, World
 from rapid.transport.capacity import MAX_CONNECTIONS
 
 EXPERIMENTS = ("bootstrap", "crash", "freeze", "bootstrap-crash")
-MODELS = {peer.name: "rapid-voters-model" if peer.voters else "rapid-model" for peer in PEERS if peer.module}
-"""The system under which each peer's prediction is stored."""
 _STEP = 0.5
 """Virtual seconds between two updates of the progress."""
 _PATIENCE = 3
@@ -34,7 +32,7 @@ class Prediction:
         self._limit = limit
         self._progress = progress
         self._killed: dict[int, float] = {}
-        settings = slow_settings(plan.layout.slow, 2 * limit)
+        settings = slow_settings(plan.layout.slow, 2 * limit, dict(plan.changes))
         processors = replace(
             Processors.measured(cores=cores), prompt_timers=True, connections=MAX_CONNECTIONS
         )
@@ -49,7 +47,7 @@ class Prediction:
         world, experiment, options = self.world, self._plan.experiment, dict(self._plan.options)
         world.start(world.hosts[0].endpoint)
         self._agree("released")
-        world.start()
+        world.start(over=options.get("spread", 0.0))
         self._agree("formed")
         world.run(options["settle"])
         if experiment in SEQUENCES:
@@ -83,7 +81,7 @@ class Prediction:
         while not world.run_until(world.agreed, min(_STEP, self._limit)):
             passed = world.now - began
             self._progress.step("virtual seconds:", passed, self._limit)
-            if passed >= self._limit:
+            if passed >= self._limit and not world.starting:
                 self._record("failed")
                 raise Overdue(f"timed out after {self._limit:g} s: {world.summary()}")
             if time.monotonic() > deadline:

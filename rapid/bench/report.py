@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from html import escape
 from pathlib import Path
 
 from rapid.bench.beside_paper import INTRODUCTION, Exhibit, list_exhibits
-from rapid.bench.comparison import summary
+from rapid.bench.comparison import RATIO_HEADERS, tabulate_ratios
 from rapid.bench.experiments import EXPERIMENTS
-from rapid.bench.overview import BUSY
 from rapid.bench.plots import Plot, plots
 from rapid.bench.progress import followed
+from rapid.bench.ratio import METHOD
+from rapid.bench.results import BUSY
 from rapid.bench.runs import load
-from rapid.bench.sections import Section, sections
+from rapid.bench.sections import Section, list_caveats, sections
 from rapid.bench.store import Store
+from rapid.bench.summary import INTRODUCTION as _SUMMARY
+from rapid.bench.summary import summary
 from rapid.bench.tables import find_title, format_markdown, spread
 from rapid.errors import RapidError
 
@@ -34,17 +38,20 @@ figcaption, .conditions { color: #555; font-size: 13px; }
 
 
 def write(store: Store, out: Path, *, compare_commits: bool) -> list[Path]:
-    """Write both files into a directory, and return them. Raises RapidError when nothing is stored."""
+    """Write both files into a directory, and return them. Each figure is also a file in ``figures``.
+
+    Raises RapidError when nothing is stored.
+    """
     runs = list(followed(load(store), store.count_runs(), "runs read"))
     found = sections(runs, compare_commits=compare_commits)
     if not found:
         raise RapidError("no run is stored; make some with 'rapid bench run'")
     try:
-        out.mkdir(parents=True, exist_ok=True)
+        (out / "figures").mkdir(parents=True, exist_ok=True)
     except OSError as problem:
         raise RapidError(f"cannot create the directory {out}: {problem}") from problem
     page, tables = out / "index.html", out / "summary.md"
-    page.write_text("".join(f"{part}\n" for part in _html(store, found)), encoding="utf-8")
+    page.write_text("".join(f"{part}\n" for part in _html(store, found, out / "figures")), encoding="utf-8")
     tables.write_text("".join(f"{part}\n" for part in _markdown(store, found)), encoding="utf-8")
     return [page, tables]
 
@@ -54,7 +61,7 @@ def table(section: Section) -> tuple[Row, list[Row]]:
     columns = section.columns()
     header: Row = ["system", "N", "runs", *map(find_title, columns)]
     rows: list[Row] = [
-        [cell.label, str(cell.nodes), cell.outcome, *(spread(cell.column(name)) for name in columns)]
+        [cell.label, str(cell.nodes), cell.tally, *(spread(cell.column(name)) for name in columns)]
         for cell in section.cells
     ]
     return header, rows
@@ -67,6 +74,11 @@ def problems(section: Section) -> list[str]:
         for cell in section.cells
         for problem in cell.problems()
     ]
+
+
+def _ratios(section: Section) -> tuple[Row, list[Row]]:
+    header = [name if name == "N" else name.lower() for name in RATIO_HEADERS[1:]]
+    return header, [row[1:] for row in tabulate_ratios([section])]
 
 
 def _title(section: Section) -> str:
@@ -105,13 +117,10 @@ def _hosts(store: Store) -> tuple[Row, list[Row]]:
 
 
 _HOSTS = "Times are corrected for each host's clock. The table gives the largest error and delay of any run."
-_SUMMARY = (
-    "The best system of each experiment and size has the smallest median. The difference is the lead over the"
-    " next system, and p is the probability of such a lead by chance."
-)
 _HEAD = (
-    "All numbers are medians over the successful runs, with minimum and maximum in brackets. The column"
-    f" '{find_title('others_cpu')}' is what other programs used: above {BUSY:g}, distrust the times."
+    "All numbers are medians over the successful runs, with minimum and maximum in brackets. A run is"
+    f" disturbed if other programs used more than {BUSY:g} % of the machine, and is left out unless all runs"
+    " of its row are."
 )
 
 
@@ -127,6 +136,9 @@ def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
     for section in found:
         yield f"\n## {_title(section)}\n"
         yield format_markdown(*table(section))
+        yield from (f"\n{caveat}" for caveat in list_caveats(section.cells))
+        if (ratios := _ratios(section))[1]:
+            yield f"\n{METHOD}\n\n{format_markdown(*ratios)}"
         conditions = f"{section.conditions}; {section.number_of_runs()} of each"
         yield f"\n<details><summary>Conditions</summary>{conditions}.</details>"
         if failures := problems(section):
@@ -140,7 +152,15 @@ def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
     yield "\n</details>"
 
 
-def _html(store: Store, found: list[Section]) -> Iterator[str]:
+def _html(store: Store, found: list[Section], figures: Path) -> Iterator[str]:
+    names: Counter[str] = Counter()
+
+    def show(plot: Plot, topic: str) -> str:
+        names[name := f"{topic}-{plot.name}"] += 1
+        number = f"-{names[name]}" * (names[name] > 1)
+        (figures / f"{name}{number}.svg").write_text(plot.svg, encoding="utf-8")
+        return _html_figure(plot)
+
     yield "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n<title>Benchmarks</title>"
     yield f"<style>{_STYLE}</style>\n<h1>Benchmarks</h1>\n<p>{escape(_SUMMARY)}</p>"
     yield from _html_table(*summary(found))
@@ -150,15 +170,19 @@ def _html(store: Store, found: list[Section]) -> Iterator[str]:
     for exhibit in followed(exhibits, len(exhibits), "the paper's figures drawn"):
         yield f"<h3>{escape(exhibit.title)}</h3>\n<p>{escape(exhibit.text)}</p>"
         yield from _html_table(exhibit.table[0], exhibit.table[1:])
-        yield from (_html_figure(draw()) for draw in exhibit.plots)
+        yield from (show(draw(), "paper") for draw in exhibit.plots)
     for section in followed(found, len(found), "sections drawn"):
         conditions = escape(str(section.conditions))
         yield f"<h2>{escape(_title(section))}</h2>"
         yield from _html_table(*table(section))
+        yield from (f"<p>{escape(caveat)}</p>" for caveat in list_caveats(section.cells))
+        if (ratios := _ratios(section))[1]:
+            yield f"<p>{escape(METHOD)}</p>"
+            yield from _html_table(*ratios)
         yield f"<details class=conditions><summary>Conditions</summary>{conditions}</details>"
         if failures := problems(section):
             yield f"<ul>{''.join(f'<li>{escape(line)}</li>' for line in failures)}</ul>"
-        yield from map(_html_figure, plots(section))
+        yield from (show(plot, section.conditions.experiment) for plot in plots(section))
     if (hosts := _hosts(store))[1]:
         yield f"<h2>Hosts</h2>\n<p>{escape(_HOSTS)}</p>"
         yield from _html_table(*hosts)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Sequence
 from itertools import pairwise, takewhile
+from math import inf
 from statistics import fmean
 
 from rapid.bench.experiments import COLD, NOISE
@@ -13,6 +15,10 @@ from rapid.bench.trial import FAULTY, SERVER
 from rapid.errors import RapidError
 
 FAULTS = ("loss-in", "loss-out", "flipflop-in", "flipflop-out")
+BUSY = 10.0
+"""The percentage of the machine above which other programs distort the times."""
+_NOTICEABLE = 0.1
+"""Fewer CPU seconds of other programs may be an error of the kernel's counters, which count in ticks."""
 
 # -- times of processes, for the distributions
 
@@ -199,7 +205,7 @@ def _rings(run: Run, faulty: str) -> Values:
     if not run.system.startswith("rapid"):
         return {}
     everyone = [process.name for process in run.members()]
-    return {"rings_held": most_rings(faulty, everyone)}
+    return {"rings_held": most_rings(faulty, everyone, json.loads(run.settings or run.changes).get("k"))}
 
 
 VALUES: dict[str, Callable[[Run], Values]] = {
@@ -283,8 +289,15 @@ def measure_others(run: Run) -> float | None:
     crowds other programs out while it forms.
     """
     if not run.is_real or len(run.moments) < 2:
-        return None
+        return run.measurements.get("others_cpu")
     return _others(run, run.moments[0].name, run.moments[-1].name).get("others_cpu")
+
+
+def is_disturbed(run: Run) -> bool:
+    """Return whether other programs used enough of the machine to distort the run's times."""
+    share = measure_others(run) or 0.0
+    seconds = run.moments[-1].at - run.moments[0].at if run.moments else inf
+    return share > BUSY and share / 100 * seconds * run.origin.cores > _NOTICEABLE
 
 
 def _others(run: Run, begin: str, end: str) -> Values:

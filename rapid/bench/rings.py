@@ -14,13 +14,13 @@ def rings(observer: str, subject: str, everyone: Sequence[str]) -> int:
     return _configuration(everyone).observers(Endpoint.parse(subject)).count(Endpoint.parse(observer))
 
 
-def most_rings(observer: str, everyone: Sequence[str]) -> int:
+def most_rings(observer: str, everyone: Sequence[str], k: int | None = None) -> int:
     """Return the largest number of rings on which the observer observes any one member."""
-    subjects = _configuration(everyone).subjects(Endpoint.parse(observer))
+    subjects = _configuration(everyone, k).subjects(Endpoint.parse(observer))
     return max(map(subjects.count, subjects))
 
 
-def _configuration(everyone: Sequence[str]) -> Configuration:
+def _configuration(everyone: Sequence[str], k: int | None = None) -> Configuration:
     # rings are a function of the endpoints alone
     members = [Member(Endpoint.parse(at), NodeId(n.to_bytes(16, "big"))) for n, at in enumerate(everyone)]
-    return Configuration.of(ClusterId(bytes(16)), 1, members, Settings.lan().k)
+    return Configuration.of(ClusterId(bytes(16)), 1, members, k or Settings.lan().k)

@@ -4,23 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
 
 from rapid.agent.fleet import Overdue
+from rapid.agent.reports import Report
 from rapid.bench import simulated
 from rapid.bench.deployment import HostError
+from rapid.bench.embedded.settings import describe_member, slow_settings
 from rapid.bench.experiments import EXPERIMENTS, NOISE
 from rapid.bench.group_trial import GroupTrial
-from rapid.bench.origin import Origin
+from rapid.bench.origin import BEFORE, Origin
 from rapid.bench.peers import named
-from rapid.bench.prediction import MODELS, Prediction
+from rapid.bench.prediction import Prediction
 from rapid.bench.progress import Progress
-from rapid.bench.runs import Run, load
-from rapid.bench.store import FAILED, INTERRUPTED, MISSING, OK, SPOILED, Plan, Store
+from rapid.bench.runs import OWN_SYSTEMS, Run, load
+from rapid.bench.store import FAILED, INTERRUPTED, MISSING, OK, SPOILED, Plan, Reported, Store
 from rapid.bench.testbed import LocalTestbed, Testbed
 from rapid.bench.trial import Trial
+from rapid.bench.virtual import MODELS, SIMULATED
 from rapid.errors import RapidError
+from rapid.settings import Settings
 
 LIMIT = 120.0
 """The default seconds for a step. They are slowed like the timers."""
@@ -28,6 +35,13 @@ MODELLED = "modelled"
 """Counts the predictions, whatever their outcome: a predicted failure is not a failed run."""
 STORED = "already stored"
 """The outcome of a plan that was skipped on resuming. It is counted, but never written."""
+
+
+class Baseline(NamedTuple):
+    """Where the plans with ``is_baseline`` run, and the session that stores them."""
+
+    testbed: Testbed
+    session: int
 
 
 def run_plans(
@@ -38,6 +52,7 @@ def run_plans(
     session: int,
     *,
     resume: bool = False,
+    baseline: Baseline | None = None,
 ) -> dict[str, int]:
     """Execute the plans, and return the number of each outcome. A step may take ``limit`` seconds.
 
@@ -45,14 +60,16 @@ def run_plans(
     current run and stores its measurements so far.
     """
     plans = list(plans)
-    finished = set(_finished(store, testbed.origin).values()) if resume else set()
+    origins = [testbed.origin, *([baseline.testbed.origin] if baseline else [])]
+    finished = {plan for origin in origins if resume for plan in _finished(store, origin).values()}
     pending = [plan for plan in plans if _sorted(plan) not in finished]
     outcomes = +Counter({STORED: len(plans) - len(pending)})
     with Progress(len(pending)) as progress:
         for plan in pending:
             progress.begin(str(plan))
             seconds = LIMIT * plan.layout.slow if limit is None else limit
-            outcome, problem = _execute(plan, seconds, testbed, store, session, progress)
+            where, key = baseline if baseline and plan.is_baseline else (testbed, session)
+            outcome, problem = _execute(plan, seconds, where, store, key, progress)
             outcomes[MODELLED if plan.system in MODELS.values() else outcome] += 1
             progress.end(f"{plan}: {outcome}{f': {problem}' if problem else ''}")
     return dict(outcomes)
@@ -70,43 +87,45 @@ def load_results(
 
 
 def _finished(store: Store, origin: Origin) -> dict[int, Plan]:
-    """Return the plans that have a result from the same code and machines, by the id of the run.
+    """Return the plans that have a result from the same code and circumstances, by the id of the run.
 
     A failed run is a result: repeating it until it succeeds would bias the figures.
     """
     sessions = {key for key, other in store.origins().items() if _conditions(other) == _conditions(origin)}
-    found = store.records(
-        "select id, session, experiment, system, version, nodes, number, options from runs"
+    finished = {}
+    for record in store.records(
+        "select id, session, sources, experiment, system, version, nodes, number, options, variant from runs"
         " where outcome in (?, ?)",
         OK,
         FAILED,
-    )
-    return {
-        record.pop("id"): _sorted(Plan(options=tuple(json.loads(record.pop("options")).items()), **record))
-        for record in found
-        if record.pop("session") in sessions
-    }
+    ):
+        key, session, sources = (record.pop(name) for name in ("id", "session", "sources"))
+        # the package may have been edited while the session ran
+        is_same_code = record["system"] not in OWN_SYSTEMS or sources in (None, origin.sources)
+        if session in sessions and is_same_code:
+            options = tuple(json.loads(record.pop("options")).items())
+            finished[key] = _sorted(Plan(options=options, is_baseline=origin.side == BEFORE, **record))
+    return finished
 
 
-def _conditions(origin: Origin) -> tuple[str, ...]:
-    return origin.code, origin.machine, origin.python, origin.network
+def _conditions(origin: Origin) -> tuple[object, ...]:
+    return origin.code, origin.sources, origin.side, origin.other_code, origin.circumstances
 
 
 def _sorted(plan: Plan) -> Plan:
-    options = tuple(sorted(plan.options))
-    return Plan(plan.experiment, plan.system, plan.version, plan.nodes, plan.number, options)
+    """Return a plan as it is compared with stored ones. Its variant names its changes."""
+    return replace(plan, options=tuple(sorted(plan.options)), changes=())
 
 
 def _execute(
     plan: Plan, limit: float, testbed: Testbed, store: Store, session: int, progress: Progress
 ) -> tuple[str, str | None]:
-    if plan.system == simulated.SYSTEM:
+    if plan.system == SIMULATED:
         progress.step("simulating", 0, 1)
-        return _simulate(plan, store, store.begin(session, plan))
+        return _simulate(plan, testbed.origin, store, store.begin(session, plan))
     if plan.system in MODELS.values():
-        return _predict(
-            Prediction(plan, testbed.origin.cores, limit, progress), store, store.begin(session, plan)
-        )
+        model = Prediction(plan, testbed.origin.cores, limit, progress)
+        return _predict(model, testbed.origin, store, store.begin(session, plan))
     problem = testbed.missing.get(plan.system)
     if problem is None and EXPERIMENTS[plan.experiment].networks and testbed.fault_obstacle is not None:
         problem = f"no network to break: {testbed.fault_obstacle}"
@@ -125,15 +144,13 @@ def _measure(
     experiment, peer = EXPERIMENTS[plan.experiment], named(plan.system)
     label = f"{run}-{plan.experiment}-{plan.system}-{plan.nodes}"
     trial: Trial | None = None
+    begun = time.time()
 
     async def run_trial() -> None:
         nonlocal trial
         count = plan.nodes + peer.needs_server
         async with testbed.deploy(label, count, faults=experiment.networks) as deployment:
-            if plan.layout.is_plain:
-                trial = Trial(deployment, peer, plan.nodes, limit, plan.number, progress)
-            else:
-                trial = GroupTrial(deployment, plan, limit, progress)
+            trial = (Trial if plan.layout.is_plain else GroupTrial)(deployment, plan, limit, progress)
             try:
                 await experiment.run(trial, dict(plan.options))
             except Overdue:
@@ -144,8 +161,15 @@ def _measure(
     def end(outcome: str, problem: str | None) -> tuple[str, str | None]:
         if trial is None:
             store.end(run, outcome, problem)
-        else:
-            store.end(run, outcome, problem, trial.processes(), trial.moments, trial.deployment.hosts)
+            return outcome, problem
+        reported = None
+        if descriptions := trial.list_descriptions():
+            first = descriptions[0]
+            reported = Reported(json.dumps(first["settings"]), testbed.identify(first["package"], begun))
+            if mismatch := _find_mismatch(plan, descriptions):
+                outcome, problem = SPOILED, mismatch
+        hosts = trial.deployment.hosts
+        store.end(run, outcome, problem, trial.processes(), trial.moments, hosts, reported=reported)
         return outcome, problem
 
     try:
@@ -160,7 +184,25 @@ def _measure(
     return end(OK, None)
 
 
-def _predict(model: Prediction, store: Store, run: int) -> tuple[str, str | None]:
+def _find_mismatch(plan: Plan, descriptions: Sequence[Report]) -> str | None:
+    """Return a problem unless all members run the same settings, with the planned changes."""
+    slow = plan.layout.slow
+    planned: dict[str, Any] = {
+        name: one * slow if isinstance(one, float) else one for name, one in plan.changes
+    }
+    expected = descriptions[0]["settings"] | planned
+    for description in descriptions:
+        for name, value in expected.items():
+            if float(found := description["settings"].get(name, "nan")) != float(value):
+                return f"a member reports {name}={found} instead of {value}"
+    return None
+
+
+def _describe_simulation(settings: Settings, origin: Origin) -> Reported:
+    return Reported(json.dumps(describe_member(settings)["settings"]), origin.sources)
+
+
+def _predict(model: Prediction, origin: Origin, store: Store, run: int) -> tuple[str, str | None]:
     outcome, problem = INTERRUPTED, None
     try:
         model.run()
@@ -170,14 +212,16 @@ def _predict(model: Prediction, store: Store, run: int) -> tuple[str, str | None
     except TimeoutError as slow:
         outcome, problem = MISSING, str(slow)
     finally:
-        store.end(run, outcome, problem, model.processes(), model.moments)
+        reported = _describe_simulation(model.world.settings, origin)
+        store.end(run, outcome, problem, model.processes(), model.moments, reported=reported)
     return outcome, problem
 
 
-def _simulate(plan: Plan, store: Store, run: int) -> tuple[str, str | None]:
+def _simulate(plan: Plan, origin: Origin, store: Store, run: int) -> tuple[str, str | None]:
+    settings = slow_settings(1.0, 0.0, dict(plan.changes))
     try:
         processes, moments = simulated.EXPERIMENTS[plan.experiment](
-            plan.nodes, plan.number, dict(plan.options)
+            plan.nodes, plan.number, dict(plan.options), settings
         )
     except RapidError as broken:
         store.end(run, FAILED, str(broken))
@@ -185,5 +229,5 @@ def _simulate(plan: Plan, store: Store, run: int) -> tuple[str, str | None]:
     except BaseException as error:
         store.end(run, INTERRUPTED, repr(error))
         raise
-    store.end(run, OK, None, processes, moments)
+    store.end(run, OK, None, processes, moments, reported=_describe_simulation(settings, origin))
     return OK, None

@@ -8,11 +8,14 @@ from dataclasses import dataclass, field
 
 from rapid.bench.layout import Layout
 from rapid.bench.origin import Origin
+from rapid.bench.peers import PEERS
 from rapid.bench.store import FAILED, OK, Store
 from rapid.bench.trial import SERVER
+from rapid.bench.virtual import CAVEATS
 
 Time = float | None
 """Seconds, or None for never."""
+OWN_SYSTEMS = {*(peer.name for peer in PEERS if peer.module), *CAVEATS}
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,11 +67,37 @@ class Run:
     moments: list[Moment]
     variant: str = ""
     measurements: dict[str, float] = field(default_factory=dict)
+    changes: str = "{}"
+    settings: str | None = None
+    """As the members reported them, in JSON. Other libraries and formats 1 to 4 have none."""
+    sources: str | None = None
+    id: int = 0
+    begun: float = 0.0
+
+    @property
+    def is_own(self) -> bool:
+        """Whether it ran the version of its origin, and not another library or a release."""
+        return self.system in OWN_SYSTEMS
+
+    @property
+    def is_simulated(self) -> bool:
+        """Whether the harness ran it in virtual time, whatever its outcome."""
+        return self.system in CAVEATS
+
+    def describe(self, *, with_version: bool = False) -> str:
+        """Return the system with its variant, and with its side if two versions ran in turn."""
+        side = f"({self.origin.side}: {self.origin.code})" if self.origin.side and self.is_own else ""
+        return " ".join(filter(None, (self.system, self.version * with_version, self.variant, side)))
 
     @property
     def layout(self) -> Layout:
         """How its members shared processes, and how much they were slowed."""
         return Layout.of(json.loads(self.options))
+
+    @property
+    def spread(self) -> float:
+        """The seconds over which its joiners began."""
+        return float(json.loads(self.options).get("spread", 0.0))
 
     @property
     def counts(self) -> bool:
@@ -97,11 +126,11 @@ def load(store: Store, only: Container[int] | None = None) -> Iterator[Run]:
     """Yield all runs, or those with these ids, oldest first."""
     origins = store.origins()
     found = store.records(
-        "select id, session, experiment, system, version, nodes, number, options, variant, outcome, problem"
-        " from runs order by id"
+        "select id, session, experiment, system, version, nodes, number, options, variant, outcome, problem,"
+        " changes, settings, sources, begun from runs order by id"
     )
     for record in found:
-        key, origin = record.pop("id"), origins[record.pop("session")]
+        key, origin = record["id"], origins[record.pop("session")]
         if only is not None and key not in only:
             continue
         record["measurements"] = dict(store.rows("select name, value from measurements where run = ?", key))

@@ -4,61 +4,102 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
+from rapid.bench.experiments import START
+from rapid.bench.origin import Circumstances
 from rapid.bench.phases import split_sequences
-from rapid.bench.results import TIMES, Values, compute_values
+from rapid.bench.results import TIMES, Values, compute_values, is_disturbed
 from rapid.bench.runs import Run, Time
-from rapid.bench.store import FAILED, MISSING, OK
+from rapid.bench.store import FAILED, MISSING, OK, SPOILED
+from rapid.bench.virtual import CAVEATS
 
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
-    """The conditions that all runs of a section share. ``code`` is None when commits are compared."""
+    """The conditions that all runs of a section share.
+
+    ``code`` names both versions if two ran in turn, and is None when all commits are compared.
+    """
 
     experiment: str
     code: str | None
-    machine: str
-    python: str
-    network: str
+    circumstances: Circumstances
     options: str
 
-    def __str__(self) -> str:
+    def describe(self) -> dict[str, str]:
+        """Return a text for each condition but the experiment."""
         options = ", ".join(f"{name} {value:g}" for name, value in json.loads(self.options).items())
         commit = "several commits" if self.code is None else f"commit {self.code}"
-        return f"{commit}; {self.machine}; {self.python}; network: {self.network}; {options}"
+        return {"code": commit, **self.circumstances.describe(), "options": options}
+
+    def __str__(self) -> str:
+        return "; ".join(filter(None, self.describe().values()))
 
 
 class Cell:
-    """All runs of one system at one size."""
+    """All runs of one series at one size. ``suffix`` tells it from series that would have the same label."""
 
-    def __init__(self, label: str, nodes: int, runs: Sequence[Run]) -> None:
-        self.label = label
-        self.nodes = nodes
+    def __init__(self, runs: Sequence[Run], suffix: str = "") -> None:
+        self.name = runs[0].describe() + suffix
+        self.label = runs[0].describe(with_version=True) + suffix
+        self.nodes = runs[0].nodes
         self.runs = runs
         self.counted = [run for run in runs if run.counts]
         """Runs that were neither missing nor interrupted."""
+        self.successful = [run for run in runs if run.outcome == OK]
         outcomes = Counter(run.outcome for run in runs)
+        self.failed, self._spoiled = outcomes[FAILED], outcomes[SPOILED]
         self.outcome = ", ".join(
             outcome if outcome == MISSING else f"{count}" if outcome == OK else f"{count} {outcome}"
-            for outcome, count in outcomes.items()
+            for outcome, count in sorted(outcomes.items(), key=lambda item: item[0] != OK)
         )
         """The number of runs by outcome, as text."""
+        quiet = [run for run in self.successful if not is_disturbed(run)]
+        self.disturbed = len(self.successful) - len(quiet)
+        self.used = quiet or self.successful
+        """The runs behind the figures. Disturbed runs are among them only if there is no other."""
+
+    @property
+    def disturbance(self) -> str:
+        """What became of the runs that other programs disturbed; empty if there are none."""
+        if self.disturbed == len(self.successful):
+            return "all disturbed" * bool(self.disturbed)
+        return f"{self.disturbed} disturbed, left out" * bool(self.disturbed)
+
+    @property
+    def trouble(self) -> str:
+        """The failed, spoiled and disturbed runs as text; empty if there are none."""
+        failed = f"{self.failed} of {len(self.counted)} failed" * bool(self.failed)
+        return ", ".join(
+            filter(None, (failed, f"{self._spoiled} spoiled" * bool(self._spoiled), self.disturbance))
+        )
+
+    @property
+    def tally(self) -> str:
+        """``outcome`` with the disturbed runs."""
+        return f"{self.outcome} ({self.disturbance})" if self.disturbed else self.outcome
 
     @cached_property
     def values(self) -> list[Values]:
-        """The numbers of each successful run. The problems of the others are listed beside them."""
-        return [compute_values(run) for run in self.runs if run.outcome == OK]
+        """The numbers of each used run. The problems of the others are listed beside them."""
+        return list(map(compute_values, self.used))
+
+    @cached_property
+    def all_values(self) -> list[Values]:
+        """The numbers of each successful run, including the disturbed ones."""
+        return list(map(compute_values, self.successful))
 
     @cached_property
     def times(self) -> list[Time]:
-        """The times of all processes in all these runs, also in failed ones."""
-        return [time for run in self.counted for time in TIMES[run.experiment](run)]
+        """The times of all processes in the used runs, and in the failed ones."""
+        runs = (*self.used, *(run for run in self.runs if run.outcome == FAILED))
+        return [time for run in runs for time in TIMES[run.experiment](run)]
 
     def column(self, name: str) -> list[float]:
-        """Return one result from each successful run that has it."""
+        """Return one result from each used run that has it."""
         return [values[name] for values in self.values if name in values]
 
     def problems(self) -> list[str]:
@@ -73,12 +114,18 @@ class Section:
     conditions: Conditions
     cells: list[Cell]
 
+    @property
+    def case(self) -> str:
+        """The experiment, and whether it is a warm bootstrap. A cold one has that in its name."""
+        experiment = self.conditions.experiment
+        return f"{experiment} ({START[experiment]})" if experiment == "bootstrap" else experiment
+
     def columns(self) -> list[str]:
         """Return the names of all results, in order."""
         return list(dict.fromkeys(name for cell in self.cells for values in cell.values for name in values))
 
     def labels(self) -> list[str]:
-        """Return the labels of the systems."""
+        """Return the labels of the series."""
         return list(dict.fromkeys(cell.label for cell in self.cells))
 
     def sizes(self) -> list[int]:
@@ -86,7 +133,7 @@ class Section:
         return sorted({cell.nodes for cell in self.cells if cell.counted})
 
     def number_of_runs(self) -> str:
-        """Return the number of runs of each system and size, for captions."""
+        """Return the number of runs of each series and size, for captions."""
         counts = {len(cell.counted) for cell in self.cells if cell.counted}
         if not counts:
             return "no runs"
@@ -95,26 +142,62 @@ class Section:
 
     def failed(self) -> int:
         """Return the number of failed runs."""
-        return sum(run.outcome == FAILED for cell in self.cells for run in cell.runs)
+        return sum(cell.failed for cell in self.cells)
 
 
 def sections(runs: Iterable[Run], *, compare_commits: bool) -> list[Section]:
     """Group the runs into sections, ordered by their first runs."""
-    found: dict[Conditions, dict[tuple[str, int], list[Run]]] = {}
+    found: dict[Conditions, dict[tuple[str, str], list[Run]]] = {}
     for run in split_sequences(runs):
         origin = run.origin
-        code = None if compare_commits else origin.code
-        conditions = Conditions(
-            run.experiment, code, origin.machine, origin.python, origin.network, run.options
-        )
-        label = " ".join(filter(None, (run.system, run.version, run.variant)))
-        label += f" ({origin.code})" if compare_commits else ""
-        found.setdefault(conditions, {}).setdefault((label, run.nodes), []).append(run)
+        code = None if compare_commits else origin.pair or origin.code
+        conditions = Conditions(run.experiment, code, origin.circumstances, run.options)
+        suffix = f" ({origin.code})" if compare_commits and not (origin.side and run.is_own) else ""
+        found.setdefault(conditions, {}).setdefault((run.describe(with_version=True), suffix), []).append(run)
     return [
-        Section(conditions, [Cell(*key, alike) for key, alike in sorted(cells.items(), key=_nodes)])
-        for conditions, cells in found.items()
+        Section(
+            conditions,
+            sorted(
+                (cell for (_, suffix), alike in series.items() for cell in _make_cells(alike, suffix)),
+                key=lambda cell: cell.nodes,
+            ),
+        )
+        for conditions, series in found.items()
     ]
 
 
-def _nodes(item: tuple[tuple[str, int], object]) -> int:
-    return item[0][1]
+def tell_apart(found: Sequence[Section]) -> list[str]:
+    """Return the options of each section, and those of its other conditions that not all sections share."""
+    texts = [section.conditions.describe() for section in found]
+    shared = {name for name in texts[0] if len({each[name] for each in texts}) == 1} if texts else set()
+    shown = (
+        [text for name, text in each.items() if name == "options" or name not in shared] for each in texts
+    )
+    return ["; ".join(filter(None, parts)) for parts in shown]
+
+
+def list_caveats(cells: Iterable[Cell]) -> list[str]:
+    """Return what the simulations among these series leave out."""
+    systems = (cell.runs[0].system for cell in cells)
+    return list(dict.fromkeys(CAVEATS[system] for system in systems if system in CAVEATS))
+
+
+def _make_cells(runs: Sequence[Run], suffix: str) -> Iterator[Cell]:
+    """Divide runs with the same label by their size, and by what their members reported to run."""
+    reports = [_read_report(run) if run.settings or run.outcome == OK else None for run in runs]
+    known = [report for report in reports if report is not None] or [{}]
+    names = dict.fromkeys(name for report in known for name in report)
+    differing = [name for name in names if len({report.get(name) for report in known}) > 1]
+    cells: dict[tuple[str, int], list[Run]] = {}
+    current = known[0]
+    for run, report in zip(runs, reports, strict=True):
+        # a run that failed before any member reported belongs with the previous one
+        current = current if report is None else report
+        apart = " ".join(f"{name}={current[name]}" for name in differing if name in current)
+        mark = f" [{apart or 'not reported'}]" if differing else ""
+        cells.setdefault((suffix + mark, run.nodes), []).append(run)
+    return (Cell(alike, mark) for (mark, _), alike in cells.items())
+
+
+def _read_report(run: Run) -> dict[str, object]:
+    return {} if run.settings is None else {"sources": run.sources, **json.loads(run.settings)}

@@ -10,42 +10,42 @@ from rapid.bench.meter import Moment
 from rapid.bench.store import Process
 from rapid.bench.trial import FOUNDER, JOINER
 from rapid.errors import RapidError
+from rapid.settings import Settings
 from rapid.simulation import World
 from rapid.simulation.scenarios import BOOTSTRAP_TIMEOUT, sample_running
 
 Measured = tuple[list[Process], list[Moment]]
 
-SYSTEM = "rapid-simulated"
 _CRASH = 60.0
-"""Virtual seconds within which the survivors must agree."""
+"""Virtual seconds within which the survivors must agree, with a probe each second."""
 
 
-def bootstrap(nodes: int, seed: int, options: Options) -> Measured:
+def bootstrap(nodes: int, seed: int, options: Options, settings: Settings | None = None) -> Measured:
     """As :func:`rapid.bench.experiments.bootstrap`."""
-    world, moments = _formed(nodes, seed)
+    world, moments = _formed(nodes, seed, options, settings)
     world.run(options["settle"])
     moments.append(_moment("settled", world))
     return _processes(world, {}), moments
 
 
-def crash(nodes: int, seed: int, options: Options) -> Measured:
+def crash(nodes: int, seed: int, options: Options, settings: Settings | None = None) -> Measured:
     """As :func:`rapid.bench.experiments.crash`: the machines stay up and refuse connections."""
-    return _lose(nodes, seed, options, silent=False)
+    return _lose(nodes, seed, options, settings, silent=False)
 
 
-def freeze(nodes: int, seed: int, options: Options) -> Measured:
+def freeze(nodes: int, seed: int, options: Options, settings: Settings | None = None) -> Measured:
     """As :func:`rapid.bench.experiments.freeze`: no connection is refused."""
-    return _lose(nodes, seed, options, silent=True)
+    return _lose(nodes, seed, options, settings, silent=True)
 
 
-def _lose(nodes: int, seed: int, options: Options, *, silent: bool) -> Measured:
-    world, moments = _formed(nodes, seed)
+def _lose(nodes: int, seed: int, options: Options, settings: Settings | None, *, silent: bool) -> Measured:
+    world, moments = _formed(nodes, seed, options, settings)
     world.run(options["settle"])
     victims = sample_running(world, count_victims(nodes, options))
     killed = world.now
     moments.append(_moment("killed", world))
     world.crash(victims, silent=silent)
-    world.expect_agreement(_CRASH)
+    world.expect_agreement(_CRASH * max(1.0, world.settings.probe_interval))
     moments.append(_moment("agreed", world))
     world.run(options["settle"])
     moments.append(_moment("settled", world))
@@ -55,14 +55,14 @@ def _lose(nodes: int, seed: int, options: Options, *, silent: bool) -> Measured:
 EXPERIMENTS = {"bootstrap": bootstrap, "crash": crash, "freeze": freeze}
 
 
-def _formed(nodes: int, seed: int) -> tuple[World, list[Moment]]:
-    world = World(seed)
+def _formed(nodes: int, seed: int, options: Options, settings: Settings | None) -> tuple[World, list[Moment]]:
+    world = World(seed, settings)
     world.add_members(nodes)
     world.start(world.hosts[0].endpoint)
     world.expect_agreement(BOOTSTRAP_TIMEOUT)
     moments = [_moment("released", world)]
-    world.start()
-    world.expect_agreement(BOOTSTRAP_TIMEOUT)
+    world.start(over=(spread := options.get("spread", 0.0)))
+    world.expect_agreement(BOOTSTRAP_TIMEOUT + spread)
     moments.append(_moment("formed", world))
     return world, moments
 

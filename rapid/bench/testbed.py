@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -12,12 +13,13 @@ from pathlib import Path
 from typing import Protocol
 
 from rapid.agent.fleet import Fleet
-from rapid.bench.checkout import ROOT
+from rapid.bench.checkout import ROOT, digest_sources
 from rapid.bench.commit import Export
 from rapid.bench.deployment import Deployment, LocalDeployment
+from rapid.bench.environment import find_tuning
 from rapid.bench.namespaces import SHARED, leave_network
 from rapid.bench.network import Network, obstacle
-from rapid.bench.origin import Origin, origin
+from rapid.bench.origin import AFTER, BEFORE, Origin, origin
 from rapid.bench.peers import Peer, build
 from rapid.bench.progress import Progress
 
@@ -37,6 +39,9 @@ class Testbed(Protocol):
 
     def prepare(self) -> None:
         """Get ready for the next run. Raises RapidError if no further run is possible."""
+
+    def identify(self, package: str, since: float) -> str | None:
+        """Return the digest of the package that members imported from this directory after a unix time."""
 
     def deploy(self, label: str, count: int, *, faults: bool) -> AbstractAsyncContextManager[Deployment]:
         """Provide for one run of ``count`` processes, and end them all afterwards.
@@ -67,6 +72,15 @@ class LocalTestbed:
     def prepare(self) -> None:
         pass
 
+    def identify(self, package: str, since: float) -> str:
+        return digest_sources(Path(package), since)
+
+    def pair_with(self, export: Export) -> LocalTestbed:
+        """Return the testbed of a version that runs in turn with this one, and mark both origins."""
+        before = replace(_describe_export(self.origin, export), side=BEFORE, other_code=self.origin.code)
+        self.origin = replace(self.origin, side=AFTER, other_code=export.commit)
+        return LocalTestbed(before, self.missing, export.source, self._logs)
+
     @asynccontextmanager
     async def deploy(self, label: str, count: int, *, faults: bool) -> AsyncIterator[Deployment]:
         with tempfile.TemporaryDirectory() as data, Network(count) if faults else nullcontext() as network:
@@ -84,6 +98,7 @@ def open_testbed(
     logs: Path = Path("logs"),
     *,
     keep_logs: bool = False,
+    limit: float | None = None,
 ) -> Iterator[Testbed]:
     """Build the peers, and set up the inventory's hosts, whose logs are fetched into ``logs`` at the end.
 
@@ -97,7 +112,7 @@ def open_testbed(
         from rapid.bench.hosts.testbed import open_hosts
 
         source = export.source if export else ROOT
-        with open_hosts(inventory, peers, _origin(SHARED, export), source, logs) as hosts:
+        with open_hosts(inventory, peers, _origin(SHARED, export, limit), source, logs) as hosts:
             yield hosts
         return
     with Progress(len(peers)) as progress:
@@ -110,11 +125,15 @@ def open_testbed(
             " not create a network namespace; root may",
             file=sys.stderr,
         )
-    yield LocalTestbed(
-        _origin(network, export), missing, export.source if export else None, logs if keep_logs else None
-    )
+    here = replace(_origin(network, export, limit), environment=json.dumps(find_tuning(keep_logs=keep_logs)))
+    yield LocalTestbed(here, missing, export.source if export else None, logs if keep_logs else None)
 
 
-def _origin(network: str, export: Export | None) -> Origin:
-    own = origin(network)
-    return own if export is None else replace(own, code=export.commit, dirty=False, settings=export.settings)
+def _origin(network: str, export: Export | None, limit: float | None) -> Origin:
+    own = replace(origin(network), step_limit=limit)
+    return own if export is None else _describe_export(own, export)
+
+
+def _describe_export(own: Origin, export: Export) -> Origin:
+    sources = digest_sources(export.source / "rapid")
+    return replace(own, code=export.commit, dirty=False, settings=export.settings, sources=sources)

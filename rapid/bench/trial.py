@@ -6,7 +6,7 @@ import asyncio
 import random
 import signal
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
@@ -15,9 +15,9 @@ from rapid.agent.reports import Report
 from rapid.bench.deployment import Deployment
 from rapid.bench.meter import Moment
 from rapid.bench.network import Direction
-from rapid.bench.peers import Peer
+from rapid.bench.peers import named
 from rapid.bench.progress import Progress
-from rapid.bench.store import Process
+from rapid.bench.store import Plan, Process
 
 _PROGRESS_INTERVAL = 0.25
 """Seconds between progress updates."""
@@ -56,13 +56,16 @@ class Trial:
     The ``deployment`` decides where the processes run.
     """
 
-    def __init__(
-        self, deployment: Deployment, peer: Peer, nodes: int, limit: float, seed: int, progress: Progress
-    ) -> None:
-        self.peer = peer
-        self.nodes = nodes
+    def __init__(self, deployment: Deployment, plan: Plan, limit: float, progress: Progress) -> None:
+        self.peer = named(plan.system)
+        self.nodes = plan.nodes
         self.limit = limit
-        self.random = random.Random(seed)
+        self.random = random.Random(plan.number)
+        self._changes = dict(plan.changes)
+        self._spread = dict(plan.options).get("spread", 0.0)
+        rng = random.Random(plan.number)
+        self._delays = [0.0, *(self._spread * rng.random() for _ in range(plan.nodes - 1))]
+        """The seconds by which each member joins later than it could."""
         self.moments: list[Moment] = []
         self.deployment = deployment
         self._progress = progress
@@ -109,6 +112,11 @@ class Trial:
             for participant in self._participants
         ]
 
+    def list_descriptions(self) -> list[Report]:
+        """Return the reports in which members have stated their settings and their package."""
+        reports = (one for each in self._participants for one in each.agent.events("listening"))
+        return [report for report in reports if "settings" in report]
+
     def measure(self, name: str, *, memory: bool = False) -> Moment:
         """Measure everything now, and store it as the moment ``name``."""
         running = [participant.agent for participant in self._participants if participant.killed is None]
@@ -117,7 +125,7 @@ class Trial:
         return moment
 
     async def form(self, *, with_faulty: bool = False) -> None:
-        """Start all members, then let them join at once. Records the moments ``released`` and ``formed``.
+        """Start all members, then let them join. Records the moments ``released`` and ``formed``.
 
         ``with_faulty`` chooses the joiner that :meth:`strike` will make faulty.
         """
@@ -145,9 +153,24 @@ class Trial:
 
     async def _join(self, joiners: Sequence[AgentProcess]) -> None:
         self.measure("released")
-        self._postpone_moment(self.deployment.release(joiners))
+        await self._release(joiners)
         await self.agree(self.nodes)
         self.measure("formed")
+
+    async def _release(self, joiners: Sequence[AgentProcess]) -> None:
+        if not self._spread:
+            self._postpone_moment(self.deployment.release(joiners))
+            return
+        async for index in self._take_turns():
+            if index:
+                joiners[index - 1].release()
+
+    async def _take_turns(self) -> AsyncIterator[int]:
+        """Yield the index of each member when its delay has passed, the founder's first."""
+        begin = time.monotonic()
+        for index in sorted(range(self.nodes), key=self._delays.__getitem__):
+            await self.wait(begin + self._delays[index] - time.monotonic(), "until the next joiner")
+            yield index
 
     async def form_cold(self) -> None:
         """Start all members and let each join immediately. Records the moments ``started`` and ``formed``.
@@ -156,8 +179,8 @@ class Trial:
         """
         addresses = await self._prepare_addresses()
         self.measure("started")
-        for address in addresses:
-            await self.start(address, JOINER if self.members else FOUNDER, wait=False)
+        async for index in self._take_turns():
+            await self.start(addresses[index], JOINER if index else FOUNDER, wait=False)
             self._progress.step("starting", len(self.members), self.nodes)
         await self.agree(self.nodes)
         self.measure("formed")
@@ -179,13 +202,18 @@ class Trial:
         if self._faulty is None and self.peer.lists_members:
             # the lists of members are worth their cost only where the wrong member may be removed
             options.append("--no-members")
-        if self.peer.gives_up:
-            # the others try to join for ever
-            options += ["--join-timeout", f"{self.limit:g}"]
+        options += self._list_setting_options(self.limit)
         started = list(dict.fromkeys(str(each.agent) for each in self._participants if each.role != SERVER))
         options += self.peer.role_options(started.index(address) if address in started else len(started))
         command = self.peer.command(address, [self._seed], *options)
         return await self._launch(address, role, command, address)
+
+    def _list_setting_options(self, patience: float) -> list[str]:
+        options = [f"--set={name}={value!r}" for name, value in self._changes.items()]
+        # the other libraries try to join for ever
+        if self.peer.gives_up and "join_timeout" not in self._changes:
+            options += ["--join-timeout", f"{patience:g}"]
+        return options
 
     def strike(self) -> None:
         """Mark the chosen joiner as faulty. Records the moment ``struck``."""

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from rapid.bench.comparison import difference, summary
+from rapid.bench.ratio import difference
 from rapid.bench.runs import load
 from rapid.bench.sections import sections
 from rapid.bench.store import Store
+from rapid.bench.summary import summary
 from rapid.cli import main
 
 from .fakes import ORIGIN, bootstrap_of_three
@@ -42,9 +43,9 @@ def test_the_summary_names_the_best_and_the_next(tmp_path: Path) -> None:
             bootstrap_of_three(store, session, "rapid", number)
             bootstrap_of_three(store, session, "kinship", number)
         _, [row] = summary(sections(load(store), compare_commits=False))
-    assert row[:3] == ["bootstrap", "3", "seconds until all see all"]
-    assert {row[3], row[5]} == {"rapid 1", "kinship 1"}
-    assert row[-2:] == ["+0 %", "not sure (p = 1)"]
+    assert row[:4] == ["bootstrap (warm)", "settle 1", "3", "seconds until all see all"]
+    assert {row[4], row[6]} == {"rapid 1", "kinship 1"}
+    assert row[-3:-1] == ["+0 %", "not sure (p = 1)"]
 
 
 def test_two_commits_are_compared(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

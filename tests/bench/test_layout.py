@@ -15,8 +15,8 @@ from rapid.bench import calibration, capacity, report
 from rapid.bench.addresses import free_addresses
 from rapid.bench.beside_paper import list_exhibits
 from rapid.bench.capacity import CROWDED, CapacityError, Machine
-from rapid.bench.comparison import comparison
-from rapid.bench.embedded.group import slow_settings
+from rapid.bench.comparison import comparison, match_series
+from rapid.bench.embedded.settings import slow_settings
 from rapid.bench.experiments import EXPERIMENTS, Experiment
 from rapid.bench.layout import Layout
 from rapid.bench.peers import named
@@ -107,8 +107,8 @@ def test_slowed_results_are_never_mixed_with_others(store):
     (plain,) = load(store)
     slowed = replace(plain, options=json.dumps(json.loads(plain.options) | CROWDED.as_options()))
     assert len(sections([plain, slowed], compare_commits=True)) == 2
-    assert comparison([plain], [slowed]) == []
-    assert comparison([slowed], [slowed])[0][1] == CROWDED.annotate("rapid")
+    assert match_series([plain], [slowed]) == []
+    assert comparison(match_series([slowed], [slowed]))[0][1] == CROWDED.annotate("rapid")
     with pytest.raises(RapidError):
         calibration.measured([slowed])
 

@@ -49,7 +49,7 @@ def test_the_table_has_the_median_and_range_of_the_successful_runs(store):
     store.end(store.begin(session, plan(4)), FAILED, "late")
     missing(store, session, "memberlist")
     assert rows(load(store))[:2] == [
-        ["bootstrap", "rapid", "3", "3, 1 failed", "seconds until all see all", "2.50", "1.50 to 7"],
+        ["bootstrap", "rapid", "3", "3, 1 failed", "seconds until all see all", "2.50", "1.50 to 7", "warm"],
         ["bootstrap", "memberlist", "3", "missing", "seconds until all see all", "-"],
     ]
 

@@ -11,7 +11,8 @@ import pytest
 
 from rapid.bench import report
 from rapid.bench.runs import load
-from rapid.bench.store import OK, RUNNING, SCHEMA, Plan, Store
+from rapid.bench.schema import SCHEMA
+from rapid.bench.store import OK, RUNNING, Plan, Store
 from rapid.errors import RapidError
 
 from .fakes import ORIGIN, bootstrap_of_three, only

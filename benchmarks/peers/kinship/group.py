@@ -9,7 +9,7 @@ import sys
 import kinship
 
 from benchmarks.peers.kinship.agent import JOIN_RETRY, apply_event, configuration
-from rapid.bench.embedded.contract import ViewPrinter, create_parser, wait_for_release
+from rapid.bench.embedded.contract import ViewPrinter, create_parser, wait_for_release, wait_for_turn
 
 
 def slow_down(config: kinship.Config, factor: float) -> kinship.Config:
@@ -43,10 +43,15 @@ async def run(options: argparse.Namespace) -> None:
     clusters = [await kinship.Cluster(slow_down(config, options.slow)).start() for config in configs]
     printer = ViewPrinter(len(clusters))
     await wait_for_release()
+
+    async def join_in_turn(index: int) -> None:
+        await wait_for_turn(options, index)
+        await join(clusters[index], options.seed, JOIN_RETRY * options.slow)
+
     async with asyncio.TaskGroup() as tasks:
         for index, cluster in enumerate(clusters):
             tasks.create_task(follow(cluster, index, printer))
-            tasks.create_task(join(cluster, options.seed, JOIN_RETRY * options.slow))
+            tasks.create_task(join_in_turn(index))
 
 
 if __name__ == "__main__":

@@ -77,6 +77,12 @@ func runGroup(arguments []string) {
 	flags.Var(&addresses, "listen", "HOST:PORT; once for each member")
 	seed := flags.String("seed", "", "HOST:PORT")
 	factor := flags.Float64("slow", 1, "multiply all timers")
+	var delays []time.Duration
+	flags.Func("delay", "SECONDS from the release to the join; once for each member", func(text string) error {
+		delay, err := time.ParseDuration(text + "s")
+		delays = append(delays, delay)
+		return err
+	})
 	_ = flags.Parse(arguments) // it exits on an error
 	slow := func(usual time.Duration) time.Duration { return time.Duration(float64(usual) * *factor) }
 
@@ -97,6 +103,9 @@ func runGroup(arguments []string) {
 		}
 		go func() {
 			<-released
+			if delays != nil {
+				time.Sleep(delays[member])
+			}
 			join(list, address, seeds{*seed}, slow(joinRetry), nil)
 		}()
 	}

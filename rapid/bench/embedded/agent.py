@@ -13,6 +13,7 @@ import time
 
 import rapid
 import rapid.discovery  # start() imports it lazily, and import time must not count as join time
+from rapid.bench.embedded.settings import describe_member, parse_changes
 
 
 def main() -> None:
@@ -21,11 +22,11 @@ def main() -> None:
     # a shell may start a background process with SIGINT ignored, and asyncio would keep that
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
-    settings = rapid.Settings.lan(join_timeout=options.join_timeout)
+    settings = rapid.Settings.lan(**{"join_timeout": options.join_timeout, **parse_changes(options.set)})
     cluster = rapid.Cluster(options.listen, seeds=options.seed, votes=not options.no_vote, settings=settings)
     try:
         asyncio.run(cluster.bind())  # before the clock starts, as the other libraries do
-        _print_event("listening")
+        _print_event("listening", **describe_member(cluster.settings))
         if options.wait and not sys.stdin.readline():
             sys.exit("standard input ended before the line that starts the join")
         if options.exit_with_stdin:
@@ -40,6 +41,7 @@ def _parse_options() -> argparse.Namespace:
     parser.add_argument("--listen", required=True, metavar="HOST:PORT")
     parser.add_argument("--seed", action="append", default=[], metavar="HOST:PORT")
     parser.add_argument("--join-timeout", type=float, default=30.0, metavar="SECONDS")
+    parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="change a setting")
     parser.add_argument("--no-vote", action="store_true", help="take no part in the agreement on views")
     parser.add_argument("--no-members", action="store_true", help="print only the sizes of the views")
     parser.add_argument("--wait", action="store_true", help="join at a line on standard input")

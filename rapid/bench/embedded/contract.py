@@ -23,10 +23,11 @@ def create_parser(description: str) -> argparse.ArgumentParser:
     parser.add_argument("--listen", action="append", required=True, metavar="HOST:PORT", help="per member")
     parser.add_argument("--seed", required=True, metavar="HOST:PORT")
     parser.add_argument("--slow", type=float, default=1.0, metavar="FACTOR", help="multiply all timers")
+    parser.add_argument("--delay", action="append", type=float, metavar="SECONDS", help="per member")
     return parser
 
 
-async def wait_for_release() -> None:
+async def wait_for_release(**description: object) -> None:
     """Report that all members listen, and wait for a line of input. The process exits when the input ends."""
     loop, released = asyncio.get_running_loop(), asyncio.Event()
 
@@ -36,8 +37,14 @@ async def wait_for_release() -> None:
         os._exit(1)
 
     threading.Thread(target=read, name="standard input", daemon=True).start()
-    _print_event("listening")
+    _print_event("listening", **description)
     await released.wait()
+
+
+async def wait_for_turn(options: argparse.Namespace, member: int) -> None:
+    """Wait for the time by which the member with this index joins later than the release, if any."""
+    if options.delay:
+        await asyncio.sleep(options.delay[member])
 
 
 class ViewPrinter:

@@ -68,6 +68,10 @@ class RemoteTestbed:
         except HostError as problem:
             raise HostError(f"{problem}\nthe finished runs are stored; continue with --resume") from problem
 
+    def identify(self, package: str, since: float) -> str | None:
+        """Only the package that was copied to the hosts is known here."""
+        return self.origin.sources if package.endswith("/software/source/rapid") else None
+
     def deploy(self, label: str, count: int, *, faults: bool) -> RemoteDeployment:
         self._has_logs = True
         return RemoteDeployment(self._connections.hosts, label)

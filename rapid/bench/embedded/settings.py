@@ -1,0 +1,37 @@
+"""Builds the settings of a benchmark's members, and describes the settings and code that a member runs."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict
+from math import inf
+from typing import Any
+
+import rapid
+
+
+def parse_changes(texts: Iterable[str]) -> dict[str, Any]:
+    """Return the settings in the ``NAME=VALUE`` of ``--set``, each with the type of its default."""
+    pairs = (text.split("=") for text in texts)
+    return {name: type(getattr(rapid.Settings.lan(), name))(value) for name, value in pairs}
+
+
+def slow_settings(factor: float, patience: float, changes: Mapping[str, Any] | None = None) -> rapid.Settings:
+    """Return the defaults with these changes, and with every time multiplied.
+
+    Unless it is among the changes, ``join_timeout`` is at least ``patience``.
+    """
+    changes = changes or {}
+    usual = asdict(rapid.Settings.lan(**changes))
+    slowed = {name: value * factor if isinstance(value, float) else value for name, value in usual.items()}
+    if "join_timeout" not in changes:
+        # the settings accept less than a day
+        slowed["join_timeout"] = max(slowed["join_timeout"], min(patience, 86_000.0))
+    return rapid.Settings.lan(**slowed)
+
+
+def describe_member(settings: rapid.Settings) -> dict[str, object]:
+    """Return the fields of the event ``listening``, as the agent has them. JSON has no infinite number."""
+    values = {name: "inf" if value == inf else value for name, value in asdict(settings).items()}
+    return {"settings": values, "package": os.path.dirname(rapid.__file__)}

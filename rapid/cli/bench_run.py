@@ -1,0 +1,441 @@
+"""``rapid bench run``: checks the options, runs the benchmarks and prints their results."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import math
+import re
+import signal
+import sys
+import tempfile
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from rapid.bench import capacity, sweep
+from rapid.bench.checkout import ROOT, find_other_checkout, is_checkout
+from rapid.bench.commit import Export, export
+from rapid.bench.environment import LOG_LEVEL, list_ignored
+from rapid.bench.experiments import ANY_LAYOUT, COLD, EXPERIMENTS, FORMING, GROUPS
+from rapid.bench.layout import Layout
+from rapid.bench.matrix import PAUSES, Matrix
+from rapid.bench.overview import format_results, warn_of_others
+from rapid.bench.peers import PEERS, Peer, named
+from rapid.bench.runner import LIMIT, Baseline, load_results, run_plans
+from rapid.bench.runs import Run
+from rapid.bench.sections import sections
+from rapid.bench.store import FAILED, MISSING, SPOILED, Store
+from rapid.bench.testbed import LocalTestbed, Testbed, open_testbed
+from rapid.bench.virtual import MODELS
+from rapid.errors import RapidError
+from rapid.parsing import duration, split_list
+
+FILE = Path("bench.sqlite")
+
+
+def configure(parser: argparse.ArgumentParser) -> None:
+    """Declare the options of ``rapid bench run``."""
+    names = [
+        *((name, experiment.what) for name, experiment in EXPERIMENTS.items()),
+        ("loss, flipflop", "both directions of each"),
+        ("noise", "both rates of loss on every link"),
+        ("all", "all of these, except noise"),
+    ]
+    parser.formatter_class = argparse.RawDescriptionHelpFormatter
+    parser.epilog = "\n".join(["experiments:", *(f"  {name:<16}{what}" for name, what in names)])
+    add, slowed = parser.add_argument, "times the factor of --slow or of a longer probe_interval"
+    add(
+        "experiments",
+        nargs="+",
+        choices=[*EXPERIMENTS, *GROUPS],
+        metavar="EXPERIMENT",
+        help="one or more of those below; loss and flipflop need root",
+    )
+    add(
+        "--nodes",
+        type=_sizes,
+        default=(50, 100, 200),
+        metavar="N,...",
+        help="sizes of the clusters (default: 50,100,200)",
+    )
+    add(
+        "--runs",
+        type=_positive,
+        default=5,
+        metavar="N",
+        help="runs of each combination (default: %(default)s)",
+    )
+    add(
+        "--peers",
+        type=_peers,
+        default=[named("rapid")],
+        metavar="NAME,...",
+        help=f"all, or some of {', '.join(peer.name for peer in PEERS)} (rapid)",
+    )
+    add(
+        "--vary",
+        type=_axis,
+        action="append",
+        default=[],
+        metavar="NAME=VALUE,...",
+        help="run Rapid with each of these values of a setting, as in k=5,10,15; h and l follow k unless they"
+        " are given; repeat the option for all combinations, or change settings together as in h/l=9/3,8/2",
+    )
+    add(
+        "--simulated",
+        type=_sizes,
+        default=(),
+        metavar="N,...",
+        help="sizes of additional simulated clusters, such as 100,1000,10000; for bootstrap and crash,"
+        " in virtual time in which computing is free (default: none)",
+    )
+    add(
+        "--db",
+        type=Path,
+        default=FILE,
+        metavar="FILE",
+        help="the file to add the results to (default: %(default)s)",
+    )
+    add(
+        "--inventory",
+        type=Path,
+        metavar="FILE",
+        help="run on the hosts of this Ansible inventory, which need SSH and Python (default: this machine)",
+    )
+    add(
+        "--commit",
+        metavar="REVISION",
+        help="measure this version of the package, from its git checkout (default: the running version)",
+    )
+    add(
+        "--against",
+        metavar="REVISION",
+        help="also measure this version, in turn with the other, and print the ratios",
+    )
+    add(
+        "--resume",
+        action="store_true",
+        help="skip the runs that the file already has as ok or failed, with the same code and conditions",
+    )
+    add(
+        "--limit",
+        type=_limit,
+        metavar="SECONDS",
+        help=f"give up on a step after this long ({LIMIT:g}, times the factor of --slow)",
+    )
+    add(
+        "--settle",
+        type=_pause,
+        metavar="SECONDS",
+        help=f"pause between two steps ({PAUSES['settle']:g}, {slowed})",
+    )
+    add(
+        "--window",
+        type=duration,
+        metavar="SECONDS",
+        help=f"duration of idle ({PAUSES['window']:g}, {slowed})",
+    )
+    victims = parser.add_mutually_exclusive_group()
+    victims.add_argument(
+        "--fraction",
+        type=float,
+        default=0.1,
+        metavar="F",
+        help="fraction of the members that crash kills and freeze stops (default: %(default)g)",
+    )
+    victims.add_argument("--kill", type=_positive, metavar="N", help="number of members to kill or freeze")
+    add(
+        "--fault",
+        type=duration,
+        default=80.0,
+        metavar="SECONDS",
+        help="duration of loss and flipflop (default: %(default)g)",
+    )
+    add(
+        "--period",
+        type=duration,
+        default=20.0,
+        metavar="SECONDS",
+        help="length of each on and off phase of flipflop (default: %(default)g)",
+    )
+    add(
+        "--restarts",
+        type=_positive,
+        default=10,
+        metavar="N",
+        help="maximum number of members that churn restarts (default: %(default)s)",
+    )
+    add(
+        "--cold",
+        action="store_true",
+        help=f"measure bootstrap from the start of the processes, as {COLD}; otherwise it is warm",
+    )
+    add(
+        "--spread",
+        type=_spread,
+        metavar="SECONDS",
+        help="let the joiners of a bootstrap begin at random times within this time (default: all at once)",
+    )
+    crowded, where = capacity.CROWDED, "if this machine cannot run that many separate processes"
+    add(
+        "--members-per-process",
+        type=_positive,
+        metavar="N",
+        help=f"the most members that share a process (1, or {crowded.members_per_process} {where})",
+    )
+    add(
+        "--slow",
+        type=_factor,
+        metavar="FACTOR",
+        help=f"multiply the timers of every system by this factor (1, or {crowded.slow:g} {where})",
+    )
+    add(
+        "--measure-only",
+        action="store_true",
+        help="skip the simulator's prediction for runs that are slowed or share processes",
+    )
+    add(
+        "--keep-logs",
+        action="store_true",
+        help="write the members' standard error beside the results, to bench-logs for bench.sqlite",
+    )
+    parser.set_defaults(action=_run)
+
+
+def _run(args: argparse.Namespace) -> int:
+    if not sys.platform.startswith("linux"):
+        raise RapidError(
+            f"'run' needs Linux, because it measures processes through /proc; this is {sys.platform}"
+        )
+    machine = capacity.read_machine()
+    asked = _plan(args, machine)
+    if args.inventory is None:
+        real = (plan for plan in asked.plans() if any(plan.system == peer.name for peer in args.peers))
+        for line in dict.fromkeys(capacity.require_room(plan, machine) for plan in real):
+            print(line, file=sys.stderr)
+        capacity.allow_all_descriptors()
+    _warn_of_surroundings(args)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        # handled like Ctrl-C, after which the current run is stored
+        signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
+    with ExitStack() as stack:
+        exported, against = (_export(stack, args, name, asked.variants) for name in ("commit", "against"))
+        if exported is not None:
+            peers = [replace(peer, version=exported.version) if peer.module else peer for peer in asked.peers]
+            asked = replace(asked, peers=peers)
+        store = stack.enter_context(Store(args.db))
+        logs = args.db.with_name(f"{args.db.stem}-logs")
+        testbed = stack.enter_context(
+            open_testbed(
+                asked.peers, args.inventory, exported, logs, keep_logs=args.keep_logs, limit=args.limit
+            )
+        )
+        baseline = None
+        if against is not None:
+            asked, baseline = replace(asked, baseline=against.version), _pair(testbed, against, store)
+        session = store.session(testbed.origin)
+        try:
+            outcomes = run_plans(
+                asked.plans(), asked.limit, testbed, store, session, resume=args.resume, baseline=baseline
+            )
+        finally:
+            # also after Ctrl-C or the loss of a host, for the runs so far
+            runs = [
+                run
+                for where, key in filter(None, (baseline, (testbed, session)))
+                for run in load_results(asked.plans(), where.origin, store, key, resume=args.resume)
+            ]
+            _print_results(sorted(runs, key=lambda run: run.id))
+    # a predicted failure is no failed run
+    failed = sum(run.outcome in (FAILED, SPOILED) and run.system not in MODELS.values() for run in runs)
+    earlier = failed - outcomes.get(FAILED, 0) - outcomes.get(SPOILED, 0)
+    counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.items())
+    print(f"{counts} in {args.db}" + f"; {earlier} of the stored runs failed" * bool(earlier))
+    for name, problem in testbed.missing.items():
+        print(f"{MISSING}: {name}: {problem}", file=sys.stderr)
+    return 1 if failed else 0
+
+
+def _plan(args: argparse.Namespace, machine: capacity.Machine) -> Matrix:
+    """Return the runs that the options ask for. Raises RapidError if options contradict each other."""
+    names = _experiments(args.experiments, cold=args.cold)
+    given = ("settle", "window", "fraction", "restarts", "fault", "period")
+    options = {name: float(value) for name in given if (value := getattr(args, name)) is not None}
+    if args.kill is not None:
+        options["kill"] = args.kill
+        if 2 * args.kill >= (least := min([*args.nodes, *args.simulated])):
+            raise RapidError(
+                f"--kill {args.kill}: expected less than half of {least}, so that a majority stays"
+            )
+    if args.spread:
+        options["spread"] = args.spread
+        if not set(names) & set(FORMING):
+            raise RapidError(f"--spread has no effect on {', '.join(names)}; it is for {', '.join(FORMING)}")
+    layouts = {nodes: _choose_layout(args, names, nodes, machine) for nodes in args.nodes}
+    if not 0 < args.fraction < 0.5:
+        raise RapidError(
+            f"--fraction {args.fraction:g}: expected between 0 and 0.5, so that a majority stays"
+        )
+    if args.period <= 0:
+        raise RapidError(f"--period {args.period:g}: expected more than 0")
+    revisions = [f"--{name}" for name in ("commit", "against") if getattr(args, name) is not None]
+    if revisions and args.simulated:
+        raise RapidError(
+            f"{revisions[0]} and --simulated do not combine: the simulator runs only this version"
+        )
+    if args.against is not None and args.inventory is not None:
+        raise RapidError("--against needs one machine; with --inventory, run each version with --commit")
+    if args.against is not None and not any(peer.module for peer in args.peers):
+        raise RapidError("--against has no effect on these peers; add rapid or rapid-embedded to --peers")
+    if args.vary and not (args.simulated or any(peer.takes_settings for peer in args.peers)):
+        raise RapidError("--vary changes only Rapid's settings; add rapid or rapid-embedded to --peers")
+    variants = sweep.combine(args.vary)
+    sweep.require_valid(variants, [layout.slow for layout in layouts.values()] if args.vary else [])
+    predicts = not (args.measure_only or revisions)
+    return Matrix(
+        names,
+        args.peers,
+        args.nodes,
+        args.simulated,
+        args.runs,
+        options,
+        args.limit,
+        layouts,
+        predicts,
+        variants,
+    )
+
+
+def _warn_of_surroundings(args: argparse.Namespace) -> None:
+    if ignored := list_ignored(keep_logs=args.keep_logs and args.inventory is None):
+        remedy = f"; {LOG_LEVEL} needs --keep-logs and one machine" * (LOG_LEVEL in ignored)
+        _warn(f"the members do not get {', '.join(ignored)}; --vary changes their settings{remedy}")
+    # --commit takes revisions from the package's own checkout, if it has one
+    if (args.commit is None or is_checkout()) and (checkout := find_other_checkout()):
+        remedy = "install the checkout with pip install --editable" + ", or add --commit HEAD" * (
+            not is_checkout()
+        )
+        _warn(f"the code comes from {ROOT}, which differs from the checkout in {checkout}; {remedy}")
+
+
+def _export(
+    stack: ExitStack, args: argparse.Namespace, option: str, variants: Sequence[sweep.Variant]
+) -> Export | None:
+    """Export the revision that an option names, if any. Raises RapidError if it lacks a varied setting."""
+    if (revision := getattr(args, option)) is None:
+        return None
+    exported = export(revision, Path(stack.enter_context(tempfile.TemporaryDirectory())), f"--{option}")
+    if unknown := variants[0].changes.keys() - json.loads(exported.settings).keys():
+        raise RapidError(f"--{option} {revision}: this version has no setting {', '.join(sorted(unknown))}")
+    return exported
+
+
+def _pair(testbed: Testbed, against: Export, store: Store) -> Baseline:
+    assert isinstance(testbed, LocalTestbed), "--against is refused with an inventory"
+    other = testbed.pair_with(against)
+    if other.origin.sources == testbed.origin.sources:
+        _warn(f"{other.origin.code} and {testbed.origin.code} have the same sources, apart from the harness")
+    return Baseline(other, store.session(other.origin))
+
+
+def _choose_layout(
+    args: argparse.Namespace, experiments: Sequence[str], nodes: int, machine: capacity.Machine
+) -> Layout:
+    """Return the layout of one size. Raises RapidError if the options ask for one that is not possible."""
+    obstacles = [
+        *(["--inventory"] if args.inventory else []),
+        *(name for name in experiments if name not in ANY_LAYOUT),
+        *(peer.name for peer in args.peers if not peer.has_groups),
+    ]
+    default = Layout() if obstacles else capacity.choose_layout(nodes, args.peers, machine)
+    layout = Layout(args.members_per_process or default.members_per_process, args.slow or default.slow)
+    if obstacles and not layout.is_plain:
+        raise RapidError(
+            f"--members-per-process and --slow do not work with {', '.join(obstacles)}; they work on one"
+            f" machine, with Rapid, memberlist and kinship, for {', '.join(ANY_LAYOUT)}"
+        )
+    return layout
+
+
+def _print_results(runs: Sequence[Run]) -> None:
+    found = sections(runs, compare_commits=False)
+    if text := format_results(found):
+        print(f"\n{text}\n", flush=True)
+    if warning := warn_of_others(found):
+        _warn(warning)
+
+
+def _warn(text: str) -> None:
+    print(f"rapid bench: warning: {text}", file=sys.stderr)
+
+
+def _experiments(asked: Sequence[str], *, cold: bool) -> list[str]:
+    """Return the names of the experiments. Raises RapidError if ``cold`` does not apply to them."""
+    names = list(dict.fromkeys(name for one in asked for name in GROUPS.get(one, (one,))))
+    if not cold:
+        return names
+    if others := [name for name in names if name not in ("bootstrap", COLD)]:
+        raise RapidError(f"--cold is for bootstrap only: {', '.join(others)} given too; run these without it")
+    return [COLD]
+
+
+def _sizes(text: str) -> tuple[int, ...]:
+    if re.search(r"\d,0\d\d", text):
+        raise argparse.ArgumentTypeError(f"{text!r}: commas separate sizes; write 1000, not 1,000")
+    sizes = tuple(dict.fromkeys(map(_positive, split_list(text) or [text])))
+    if min(sizes) < 3:
+        raise argparse.ArgumentTypeError(
+            f"{min(sizes)} is too few: expected at least 3, so that two can agree on a failure"
+        )
+    return sizes
+
+
+def _positive(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and int(text) > 0):
+        raise argparse.ArgumentTypeError(f"{text!r}: expected a positive whole number")
+    return int(text)
+
+
+def _limit(text: str) -> float:
+    if (seconds := duration(text)) < 0:
+        raise argparse.ArgumentTypeError(f"{text!r}: must not be negative")
+    return seconds
+
+
+def _pause(text: str) -> float:
+    if "=" in text:  # --set abbreviates --settle here, but changes a setting of an agent
+        raise argparse.ArgumentTypeError(
+            f"{text!r}: expected a duration; change a setting with --vary {text}"
+        )
+    return duration(text)
+
+
+def _spread(text: str) -> float:
+    if not 0 <= (seconds := duration(text)) < math.inf:
+        raise argparse.ArgumentTypeError(f"{text!r}: expected a finite duration of at least 0")
+    return seconds
+
+
+def _axis(text: str) -> list[sweep.Changes]:
+    try:
+        return sweep.parse_axis(text)
+    except ValueError as problem:
+        raise argparse.ArgumentTypeError(str(problem)) from problem
+
+
+def _factor(text: str) -> float:
+    with suppress(ValueError):
+        if 1 <= float(text) <= 1000:
+            return float(text)
+    raise argparse.ArgumentTypeError(f"{text!r}: expected a number from 1 to 1000")
+
+
+def _peers(text: str) -> list[Peer]:
+    if text == "all":
+        return list(PEERS)
+    try:
+        return [named(name) for name in dict.fromkeys(split_list(text) or [text])]
+    except ValueError as problem:
+        raise argparse.ArgumentTypeError(str(problem)) from problem
