@@ -11,7 +11,7 @@ from statistics import median
 from rapid.bench import published
 from rapid.bench.experiments import COLD, count_victims
 from rapid.bench.phases import split_sequences
-from rapid.bench.plots import BEGIN, Plot, add_legend, create_figure, plot_view_sizes, render_svg
+from rapid.bench.plots import BEGIN, Plot, add_legend, create_figure, mark_label, plot_view_sizes, render_svg
 from rapid.bench.runs import Run
 from rapid.bench.sections import Cell, Section, sections
 from rapid.bench.store import OK
@@ -25,6 +25,7 @@ INTRODUCTION = (
     " are real seconds. Slowed timers stretch waiting but not computing, so they cost gossip more time than"
     " Rapid, and a time divided by the factor is not that of an unslowed cluster."
 )
+_MIXED = "bootstrap, warm unless labelled"
 _SMALLEST = min(published.SIZES)
 
 
@@ -165,7 +166,8 @@ def _list_traces(section: Section) -> Iterator[Callable[[], Plot]]:
     for nodes in [size for size in section.sizes() if size >= _SMALLEST] or section.sizes()[-1:]:
         begun = ([run for run in cell.runs if run.at(begin)] for cell in section.cells if cell.nodes == nodes)
         if shown := [min(runs, key=lambda run: run.outcome != OK) for runs in begun if runs]:
-            yield partial(plot_view_sizes, shown, begin)
+            title = shown[0].layout.annotate(_MIXED) if shown[0].experiment == "bootstrap" else ""
+            yield partial(plot_view_sizes, shown, begin, title)
 
 
 def _plot_times(section: Section) -> Plot:
@@ -181,11 +183,10 @@ def _plot_times(section: Section) -> Plot:
         times = cell.column("bootstrap_seconds")
         height = median(times) if times else _measure_wait(cell.runs[0])
         bar = panel.bar(place, height, 0.9 * width, color=f"C{number}", alpha=0.8 if times else 0.3)
-        if times or cell.label not in legend:
-            legend[cell.label] = bar
+        if (marked := mark_label(cell.label, cells)) not in legend or times:
+            legend[marked] = bar
         if times:
             panel.vlines(place, min(times), max(times), color="0.2")
-            panel.bar_label(bar, [cell.trouble], fontsize="small", rotation=90, label_type="center")
         else:
             panel.bar_label(bar, ["not formed"], fontsize="small", rotation=90, label_type="center")
         if (model := _find_model(section, cell)) and (predicted := model.column("bootstrap_seconds")):
@@ -203,7 +204,7 @@ def _plot_times(section: Section) -> Plot:
         (legend[label],) = panel.plot(*zip(*points, strict=True), marker, color="black", markerfacecolor=face)
     panel.set_xticks(range(len(sizes)), [f"N = {size}" for size in sizes])
     panel.set(ylabel=find_title("bootstrap_seconds"), xlim=(-0.6, len(sizes) - 0.4))
-    panel.set_title(cells[0].runs[0].layout.annotate("bootstrap, warm unless labelled"), fontsize="medium")
+    panel.set_title(cells[0].runs[0].layout.annotate(_MIXED), fontsize="medium")
     add_legend(figure, legend)
     caption = (
         "Bars are medians, with a line from minimum to maximum. A pale bar ends where its run was given up."

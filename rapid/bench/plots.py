@@ -56,7 +56,7 @@ BEGIN = {
     **dict.fromkeys((*FAULTS, *NOISE), "struck"),
 }
 _EVENTS = {
-    "bootstrap": "the release of the joiners",
+    "bootstrap": "the joiners could begin",
     COLD: "the first process started",
     "crash": "the kill",
     "freeze": "the freeze",
@@ -149,16 +149,18 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
 
 
 def _finish(figure: Figure, section: Section, cells: Sequence[Cell], lines: Mapping[str, Any]) -> None:
-    """Add the title and the legend, which marks what a reader must know about each series."""
+    """Add the title and the legend."""
     figure.suptitle(_name_case(section.cells[0].runs[0]), fontsize="medium")
-    entries = {}
-    for label, line in lines.items():
-        series = [cell for cell in cells if cell.label == label]
-        counts = {"failed": sum(c.failed for c in series), "disturbed": sum(c.disturbed for c in series)}
-        notes = ["virtual time"] * series[0].runs[0].is_simulated
-        notes += [f"{count} {what}" for what, count in counts.items() if count]
-        entries[label + f" ({', '.join(notes)})" * bool(notes)] = line
-    add_legend(figure, entries)
+    add_legend(figure, {mark_label(label, cells): line for label, line in lines.items()})
+
+
+def mark_label(label: str, cells: Sequence[Cell]) -> str:
+    """Return the label of a series among these cells, with what a reader must know about its runs."""
+    series = [cell for cell in cells if cell.label == label]
+    counts = {"failed": sum(c.failed for c in series), "disturbed": sum(c.disturbed for c in series)}
+    notes = ["virtual time"] * series[0].runs[0].is_simulated
+    notes += [f"{count} {what}" for what, count in counts.items() if count]
+    return label + f" ({', '.join(notes)})" * bool(notes)
 
 
 def add_legend(figure: Figure, entries: Mapping[str, Any]) -> None:
@@ -179,7 +181,7 @@ def _name_case(run: Run) -> str:
     return run.layout.annotate(f"{START[run.experiment]} bootstrap{spread}")
 
 
-def plot_view_sizes(shown: list[Run], begin: str) -> Plot:
+def plot_view_sizes(shown: list[Run], begin: str, title: str = "") -> Plot:
     """Plot the size of each process's view over time, with one panel per system on the same axes."""
     experiment, columns = shown[0].experiment, min(len(shown), 3)
     rows = -(-len(shown) // columns)
@@ -210,7 +212,7 @@ def plot_view_sizes(shown: list[Run], begin: str) -> Plot:
     low, high = panels[0].get_ylim()
     panels[0].set(xlim=(start, end), ylim=(low - 0.5, high + 0.5))
     panels[0].locator_params(axis="y", integer=True, min_n_ticks=1)
-    figure.suptitle(f"{_name_case(shown[0])}, N = {shown[0].nodes}", fontsize="medium")
+    figure.suptitle(f"{title or _name_case(shown[0])}, N = {shown[0].nodes}", fontsize="medium")
     figure.supylabel("members in the view", fontsize="medium")
     figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize="medium")
     notes = " A process without a view yet is at 0." * (experiment in ("bootstrap", COLD))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from rapid.bench.beside_paper import INTRODUCTION, Exhibit, list_exhibits
 from rapid.bench.comparison import RATIO_HEADERS, tabulate_ratios
-from rapid.bench.experiments import EXPERIMENTS
+from rapid.bench.experiments import EXPERIMENTS, START
 from rapid.bench.plots import Plot, plots
 from rapid.bench.progress import followed
 from rapid.bench.ratio import METHOD
@@ -84,7 +84,10 @@ def _ratios(section: Section) -> tuple[Row, list[Row]]:
 def _title(section: Section) -> str:
     experiment = section.conditions.experiment
     title = f"{experiment}: {EXPERIMENTS[experiment].what}" if experiment in EXPERIMENTS else experiment
-    return section.cells[0].runs[0].layout.annotate(title)
+    run = section.cells[0].runs[0]
+    if run.spread and experiment in START:
+        title = title.replace("at once", f"within {run.spread:g} s")
+    return run.layout.annotate(title)
 
 
 def _exhibits(found: Sequence[Section]) -> list[Exhibit]:

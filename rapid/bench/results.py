@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 from itertools import pairwise, takewhile
-from math import inf
 from statistics import fmean
 
 from rapid.bench.experiments import COLD, NOISE
@@ -294,9 +293,10 @@ def measure_others(run: Run) -> float | None:
 
 
 def is_disturbed(run: Run) -> bool:
-    """Return whether other programs used enough of the machine to distort the run's times."""
-    share = measure_others(run) or 0.0
-    seconds = run.moments[-1].at - run.moments[0].at if run.moments else inf
+    """Return whether other programs used enough of the machine to distort a run that the harness observed."""
+    if not run.is_real:
+        return False
+    share, seconds = measure_others(run) or 0.0, run.moments[-1].at - run.moments[0].at
     return share > BUSY and share / 100 * seconds * run.origin.cores > _NOTICEABLE
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 from pathlib import Path
@@ -10,7 +11,8 @@ from rapid.bench.checkout import ROOT
 from rapid.bench.meter import Moment, Traffic, Usage
 from rapid.bench.origin import Origin
 from rapid.bench.runs import Run, load
-from rapid.bench.store import MISSING, OK, Plan, Process, Store
+from rapid.bench.store import FAILED, MISSING, OK, Plan, Process, Reported, Store
+from rapid.bench.sweep import Variant
 
 RUN = [sys.executable, "-m", "rapid", "bench", "run", "--peers", "rapid-embedded"]
 ORIGIN = Origin(
@@ -94,3 +96,28 @@ def read_measurements(file: Path) -> dict[str, dict[str, float]]:
 def environment() -> dict[str, str]:
     """Return the environment of a process that imports from this checkout."""
     return {**os.environ, "PYTHONPATH": str(ROOT)}
+
+
+def timed_bootstrap(
+    store, session, seconds, *, system="rapid", number=1, others=0.0, reported=None, **changes
+) -> None:
+    """Store a run of ten seconds on two cores, in which other programs use ``others`` seconds of CPU.
+
+    Without ``seconds`` it has failed.
+    """
+    plan = Plan("bootstrap", system, "1", 3, number, SETTLE, str(Variant(changes)), tuple(changes.items()))
+    if seconds is None:
+        store.end(store.begin(session, plan), FAILED, "late", reported=reported)
+        return
+    processes = [process(each, (10.0 + seconds, 3)) for each in range(3)]
+    moments = [
+        moment("released", 10.0, dict.fromkeys(range(3), 0.0)),
+        moment("formed", 10.0 + seconds, dict.fromkeys(range(3), 1.0), busy=3.0),
+        moment("settled", 20.0, dict.fromkeys(range(3), 1.0), busy=3.0 + others),
+    ]
+    store.end(store.begin(session, plan), OK, None, processes, moments, reported=reported)
+
+
+def reported(sources="1111", **settings) -> Reported:
+    """What members with these settings report."""
+    return Reported(json.dumps({"k": 10, "rejoin_timeout": "inf"} | settings), sources)

@@ -40,12 +40,6 @@ def plan(nodes, layout=CROWDED, system="rapid", experiment="bootstrap", **option
     return Plan(experiment, system, "1", nodes, 1, tuple((layout.as_options() | options).items()))
 
 
-@pytest.fixture
-def store(tmp_path):
-    with Store(tmp_path / "db") as store:
-        yield store
-
-
 @pytest.mark.parametrize(
     ("nodes", "voters", "victims", "sizes"),
     [

@@ -10,11 +10,11 @@ from rapid.bench.plots import trace_sizes
 from rapid.bench.runner import load_results
 from rapid.bench.runs import Process, load
 from rapid.bench.sections import sections
-from rapid.bench.store import FAILED, OK, Plan, Store
+from rapid.bench.store import FAILED, Plan
 from rapid.cli import main
 from tests.support.processes import run_python
 
-from .fakes import ORIGIN, SETTLE, environment, missing, moment, process
+from .fakes import ORIGIN, SETTLE, environment, missing, timed_bootstrap
 
 
 def plan(number, system="rapid"):
@@ -22,20 +22,7 @@ def plan(number, system="rapid"):
 
 
 def add(store, session, number, seconds, others=0.0):
-    """Store a run of ten seconds on two cores, in which the members use three seconds of CPU."""
-    processes = [process(each, (10.0 + seconds, 3)) for each in range(3)]
-    moments = [
-        moment("released", 10.0, dict.fromkeys(range(3), 0.0)),
-        moment("formed", 10.0 + seconds, dict.fromkeys(range(3), 1.0), busy=3.0),
-        moment("settled", 20.0, dict.fromkeys(range(3), 1.0), busy=3.0 + others),
-    ]
-    store.end(store.begin(session, plan(number)), OK, None, processes, moments)
-
-
-@pytest.fixture
-def store(tmp_path):
-    with Store(tmp_path / "db") as store:
-        yield store
+    timed_bootstrap(store, session, seconds, number=number, others=others)
 
 
 def rows(runs):
