@@ -41,8 +41,13 @@ def compare(results: Results) -> Iterator[Table]:
             results, title, published, experiment, lambda runs: runs.figure(quantity, factor)
         )
 
-    yield table("Bootstrap, s (figure 5)", BOOTSTRAP, "bootstrap", "bootstrap_seconds")
-    yield table("Distinct cluster sizes seen (table 1)", SIZES, "bootstrap", "bootstrap_sizes")
+    for title, published, quantity in (
+        ("Bootstrap, s (figure 5)", BOOTSTRAP, "bootstrap_seconds"),
+        ("Distinct cluster sizes seen (table 1)", SIZES, "bootstrap_sizes"),
+    ):
+        bootstrap = table(title, published, "bootstrap", quantity)
+        bootstrap.method = "Our bootstraps are warm. The paper's are cold, which spreads the joins."
+        yield bootstrap
     for title, published, quantity in (
         ("View changes after a crash (figure 8)", VIEWS, "crash_views"),
         ("Time until a crash is agreed, s (figure 8)", CRASH, "crash_seconds"),
@@ -94,6 +99,11 @@ def _side_by_side(
         alike = slowed.where(layout=layout, nodes=nodes)
         rows[nodes, layout.annotate("measured")] = [measure(alike.where(system=name)) for name in systems]
         rows[nodes, layout.annotate("model")] = [measure(alike.where(system=MODELS[name])) for name in OURS]
+    spread = results.of("spread").where(experiment=experiment)
+    for layout, nodes, seconds in dict.fromkeys((r.layout, r.nodes, r.spread) for r in spread if r.counts):
+        alike = spread.where(layout=layout, nodes=nodes, spread=seconds)
+        source = layout.annotate(f"measured, spread over {seconds:g} s")
+        rows[nodes, source] = [measure(alike.where(system=name)) for name in systems]
     table = Table(title, ["members", "source", *map(label, systems)])
     for (nodes, kind), cells in sorted(rows.items(), key=lambda row: (row[0][0], row[0][1] != "paper")):
         table.rows.append([f"{nodes:,}", kind, *cells, *[NOTHING] * (len(systems) - len(cells))])

@@ -13,7 +13,7 @@ from benchmarks.paper.tables import Figure, Table
 from benchmarks.torchrun.scenarios import SCENARIOS
 
 _PLAIN = {
-    "bootstrap, s": ("bootstrap", "bootstrap_seconds", 1.0),
+    "warm bootstrap, s": ("bootstrap", "bootstrap_seconds", 1.0),
     "crash, s": ("crash", "crash_seconds", 1.0),
     "its view changes": ("crash", "crash_views", 1.0),
     "idle member: % of a core": ("idle", "idle_cpu", 1.0),
@@ -21,7 +21,7 @@ _PLAIN = {
     "PSS, MB": ("idle", "pss_mb", 1.0),
 }
 _COMPARED = (
-    ("bootstrap of {}, s", "bootstrap", "bootstrap_seconds", 1.0),
+    ("warm bootstrap of {}, s", "bootstrap", "bootstrap_seconds", 1.0),
     ("cold bootstrap of {}, s", "bootstrap-cold", "bootstrap_seconds", 1.0),
     ("start of a process, CPU ms", "bootstrap", "start_cpu_ms", 1.0),
     ("a tenth of {} killed, s", "crash", "crash_seconds", 1.0),
@@ -68,9 +68,9 @@ def headline(results: Results) -> Table:
         cells = _plain_cells(ours.where(nodes=nodes))
         bootstrap, crash, views, cpu, traffic, memory = (cell.format(with_range=False) for cell in cells)
         texts = {
-            f"forming a cluster of {nodes}": f"{bootstrap} s",
+            f"warm bootstrap of {nodes}": f"{bootstrap} s",
             "agreeing that a tenth were killed": f"{crash} s, {views} view change{'s' * (views != '1')}",
-            "an idle member": f"{cpu} % of a core, {traffic} kB/s, {memory} MB",
+            "an idle member": f"{cpu} % of a core, {traffic} kB/s, {memory} MB of PSS",
         }
         # the cells come from the same runs, which the caption must count once
         table.rows += [[quantity, Figure([], cells[0].entries, text)] for quantity, text in texts.items()]
@@ -90,7 +90,7 @@ def slowed(results: Results) -> Table:
     """Return the paper's size on one machine, beside the model's prediction."""
     runs = results.of("slowed")
     columns = {
-        "bootstrap, s": ("bootstrap", "bootstrap_seconds"),
+        "warm bootstrap, s": ("bootstrap", "bootstrap_seconds"),
         "distinct sizes": ("bootstrap", "bootstrap_sizes"),
         "crash, s": ("crash", "crash_seconds"),
         "its view changes": ("crash", "crash_views"),
@@ -135,7 +135,7 @@ def bootstrap(results: Results) -> Table:
     """Return the bootstrap at several sizes, for this version, the releases and kinship."""
     runs = results.of("bootstrap").where(experiment="bootstrap")
     systems = split(runs, "{system}")
-    table = Table("Bootstrap, s", ["members", *systems])
+    table = Table("Warm bootstrap, s", ["members", *systems])
     for nodes in runs.distinct("nodes"):
         cells = (each.where(nodes=nodes).figure("bootstrap_seconds") for each in systems.values())
         table.rows.append([str(nodes), *cells])
@@ -258,7 +258,7 @@ def datastore(results: Results) -> Table:
 
 def growth(results: Results) -> Table:
     """Return the simulated bootstrap and crash at each size. A dash means not in time."""
-    header = ["members", "bootstrap, s", "with five voters", "crash of ten, s", "with five voters"]
+    header = ["members", "warm bootstrap, s", "with five voters", "crash of ten, s", "with five voters"]
     table, runs = Table("Growth", header, method="Simulated."), results.where(experiment="load")
     for nodes in sorted(runs.distinct("nodes")):
         pair = [runs.where(nodes=nodes, variant=f"voters={voters}") for voters in VOTERS]

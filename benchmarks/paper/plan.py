@@ -208,6 +208,15 @@ def _slowed(setup: Setup, number: int) -> Batches:
             yield [_bench(here, "slowed", ["bootstrap-crash"], peers, nodes, number, seconds, **options)], 1
 
 
+def _spread(setup: Setup, number: int) -> Batches:
+    small, here = setup.scale.is_small, replace(setup, inventory=None)
+    options = {"spread": 1 if small else 10}
+    yield [_bench(setup, "spread", ["bootstrap"], OURS, setup.scale.nodes, number, 35, **options)], 1
+    options |= {"members-per-process": 4 if small else 50, "slow": 2 if small else 10, "limit": 400}
+    for nodes in setup.scale.slowed:
+        yield [_bench(here, "spread", ["bootstrap"], OURS, nodes, number, 80, **options)], 1
+
+
 def _faults(setup: Setup, number: int) -> Batches:
     scale = setup.scale
     seconds = scale.fault + 2 * scale.fault_settle + scale.faulty
@@ -389,6 +398,7 @@ PARTS = {
     "releases": Part("bootstrap, idle, crash and calls beside the releases", _releases),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
     "slowed": Part("bootstrap and crash of 1,000 on one machine, with slowed timers", _slowed),
+    "spread": Part("bootstrap with joiners that begin within 10 s, for the paper's table 1", _spread),
     "faults": Part("packet loss and flip-flop; needs root", _faults),
     "noise": Part("loss on every link; needs root", _noise),
     "cold": Part("bootstrap including the start of the processes", _cold),

@@ -140,7 +140,7 @@ class TestPages:
         page.write_text("\n\nProse.\n\n".join(marked))
         assert rewrite_pages(Results.read(tmp_path), [page]) == ["machine", "calls"]
         text = page.read_text()
-        assert "| bootstrap of 3, s | 2.5 |" in text
+        assert "| warm bootstrap of 3, s | 2.5 |" in text
         assert "`make paper PARTS=plain`" in text
         assert [text.count(each) for each in ("Prose.", "Abacus", "aaaa", "old ")] == [2, 1, 1, 2]
         assert "old machine" in text, "the table that stays was not measured on the new commit"
@@ -182,8 +182,9 @@ class TestPlan:
             assert str(parser.parse_args(step.command[4:]).inventory) == str(expected)
         runs = [(part, run) for part, step in steps for run in step.runs]
         # six systems twice: four sizes of the lifecycle, four faults and the cold bootstrap;
-        # then three bootstraps of four, the lifecycle of three versions, and two rates of noise for three
-        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 1) + 3 * 4 + 3 + 2 * 3)
+        # then three bootstraps of four, the lifecycle of three versions, and two rates of noise for three;
+        # then the spread bootstrap of two
+        assert len(runs) == len(set(runs)) == 2 * (6 * (4 + 4 + 1) + 3 * 4 + 3 + 2 * 3 + 2)
 
     def test_every_part_has_its_first_run_before_any_has_its_second(self, tmp_path):
         batches = plan_batches(Setup(tmp_path, Scale()), ["growth", "calls", "plain"], 2)
