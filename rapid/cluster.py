@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
 from os import PathLike
 from typing import TYPE_CHECKING
 
 from rapid import __version__, deprecated
-from rapid.arguments import require_bool, require_callable, require_whole
+from rapid.arguments import require_bool, require_whole
+from rapid.callables import checked_plain, require_function
 from rapid.durations import Duration, require_seconds, to_seconds
 from rapid.errors import (
     EndpointError,
@@ -26,7 +28,7 @@ from rapid.overlay.member import (
     checked_metadata,
 )
 from rapid.runtime.advertise import as_advertised
-from rapid.runtime.feed import Changes
+from rapid.runtime.feed import Changes, Views
 from rapid.runtime.lifetime import Lifetime
 from rapid.runtime.options import AnyFailureDetector, Options, detector_factory
 from rapid.runtime.seeds import as_seeds, is_wildcard, static
@@ -34,10 +36,11 @@ from rapid.runtime.services.lease import Lease, find_lease
 from rapid.runtime.sickness import CheckFunction, SelfCheck
 from rapid.runtime.subscription import Callback, Subscription
 from rapid.settings import Settings
+from rapid.views.differences import BatchCallback, Call, Differences, MemberCallback
 from rapid.views.hashing import Key, Where
 from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
 from rapid.views.status import MemberState, MemberStatus
-from rapid.views.view import View
+from rapid.views.view import Change, View
 
 if TYPE_CHECKING:
     from rapid.runtime.health_checks import HealthCheck
@@ -430,8 +433,59 @@ class Cluster(Lifetime):
             counts["callbacks_failed"] = failed
         return counts
 
+    def views(self, *, newest_only: bool = False) -> AsyncIterator[View]:
+        """Iterate over the views: first the current one, then each later one that this member learns of.
+
+        The iteration continues after missed views, after an eviction and in a new cluster, and ends when the
+        member is closed. There may be any number of iterators, each on any event loop. A reader that is more
+        than 1024 changes behind skips to the newest view.
+
+        Args:
+            newest_only: Whether a reader that is behind always skips to the newest view.
+
+        Raises:
+            StateError: :meth:`start` has not returned, or the member has failed.
+        """
+        require_bool("newest_only", newest_only)
+        return Views(self.changes(), newest_only=newest_only)
+
+    def watch(
+        self,
+        *,
+        joined: MemberCallback | None = None,
+        removed: MemberCallback | None = None,
+        updated: MemberCallback | None = None,
+        batch: BatchCallback | None = None,
+    ) -> Callable[[], None]:
+        """Call functions for the members that join, are removed or are updated.
+
+        The calls begin with ``joined`` for each present member, including this one. Applied in order, they
+        give exactly the members of the view, also after missed views, an eviction or a move to another
+        cluster. For each view the order is ``removed``, ``joined``, ``updated``, ``batch``, so a process that
+        was restarted at its address is removed before it joins. Closing this member removes nobody.
+
+        The functions may be plain or async. They run one at a time, on the event loop that
+        :meth:`subscribe` would use. An exception is logged and counted as ``callbacks_failed``; that call is
+        not repeated, and the others follow.
+
+        Args:
+            joined: Takes a :class:`Member` that is new in the view.
+            removed: Takes a member that has left or failed, as ``joined`` or ``updated`` last received it.
+            updated: Takes a member whose metadata, vote or health have changed, with its new values.
+            batch: Takes one :class:`ViewChange` for each view, with its whole difference from the last one.
+
+        Returns:
+            A function that ends the calls.
+        """
+        differences = Differences(joined, removed, updated, batch)
+        # a callback may return the task that it has started for a member, which runs until the removal
+        return self._subscribe(differences.list_calls, lambda result: isinstance(result, Coroutine))
+
     def changes(self) -> Changes:
         """Iterate over the changes: first the newest view, then every change, in order.
+
+        Use it for events such as :class:`QuorumLost` and :class:`Evicted`. To follow only the members,
+        :meth:`views` and :meth:`watch` are simpler.
 
         When the quorum is lost or the member evicted already, that change follows the first view. Use it with
         ``async for``. There may be any number of iterators, each on any event loop. They end when the member
@@ -475,7 +529,7 @@ class Cluster(Lifetime):
         Args:
             size: The minimum number of members.
             timeout: Seconds to wait; None for no timeout.
-            predicate: A function that takes a view that must return True as well.
+            predicate: A plain function that takes a view, and must return True as well.
 
         Returns:
             The first matching view, which may be the current one. A newer view may exist already.
@@ -488,15 +542,19 @@ class Cluster(Lifetime):
             require_whole("size", size, 0)
         timeout = to_seconds("timeout", timeout)
         if predicate is not None:
-            require_callable("predicate", predicate, "a function that takes a view")
+            require_function("predicate", predicate, 1, "a plain function that takes a view", plain=True)
         if self._feed.closed:
             raise StateError("the member is closed")
         self._services.require_view()
+
+        def matches(view: View) -> bool:
+            return view.size >= (size or 0) and (
+                predicate is None or checked_plain("predicate", predicate, predicate(view))
+            )
+
         try:
             async with asyncio.timeout(timeout) as limit:
-                return await self._feed.wait_for(
-                    lambda view: view.size >= (size or 0) and (predicate is None or predicate(view))
-                )
+                return await self._feed.wait_for(matches)
         except TimeoutError as error:
             if not limit.expired():
                 raise
@@ -521,14 +579,21 @@ class Cluster(Lifetime):
         Returns:
             A function that ends the subscription.
         """
-        require_callable("callback", callback, "a function that takes a change")
+        require_function("callback", callback, 1, "a function that takes a change")
+        return self._subscribe(lambda change: [(callback, change)], inspect.isawaitable)
+
+    def _subscribe(
+        self, list_calls: Callable[[Change], Iterable[Call]], is_awaited: Callable[[object], bool]
+    ) -> Callable[[], None]:
         self._services.require_same_process()
-        subscription = Subscription(self._feed, callback)
+        subscription = Subscription(self._feed, list_calls, is_awaited)
         try:
             asyncio.get_running_loop()
         except RuntimeError:
             if self._services.has_started:
-                raise StateError("subscribe() after start() must be called from an event loop") from None
+                raise StateError(
+                    "watch() or subscribe() after start() must be called from an event loop"
+                ) from None
             self._on_start.append(subscription.begin)
         else:
             subscription.begin()

@@ -16,7 +16,7 @@ PACKAGE = Path(__file__).parent.parent / "rapid"
 
 BELOW = {"overlay", "detection", "consensus", "protocol"}
 """The packages below the line: sans-IO."""
-PLAIN = {"errors", "settings", "arguments", "durations", "values"}
+PLAIN = {"errors", "settings", "arguments", "callables", "durations", "values"}
 """Values that every layer may use."""
 TOLD = {"views"}
 """The values that applications receive: as pure as the core."""
@@ -27,6 +27,7 @@ ALLOWED = {
     "counters": set[str](),
     "durations": {"errors"},
     "arguments": {"errors", "durations"},
+    "callables": {"errors", "arguments"},
     "values": set[str](),
     "settings": {"errors", "arguments", "durations", "values"},
     "overlay": PLAIN,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import threading
 import time
 from collections import Counter
@@ -12,16 +13,18 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
 from rapid import cluster
-from rapid.arguments import require_callable
+from rapid.arguments import require_bool
+from rapid.callables import checked_plain, require_function
 from rapid.concurrency.no_loop import require_no_loop
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.log import log
 from rapid.overlay.member import Endpoint, Member, NodeId
-from rapid.runtime.feed import Reader
+from rapid.runtime.feed import Reader, ViewFilter
 from rapid.runtime.options import AnyFailureDetector
 from rapid.runtime.services.lease import Lease
 from rapid.settings import Settings
+from rapid.views.differences import BatchCallback, Call, Differences, MemberCallback
 from rapid.views.hashing import Key, Where
 from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
 from rapid.views.status import MemberStatus
@@ -235,6 +238,31 @@ class Cluster:
         """As :meth:`rapid.Cluster.wait_for`; the predicate is called on this thread."""
         return self._run(lambda: self._cluster.wait_for(size, timeout=timeout, predicate=predicate))
 
+    def views(self, timeout: Duration | None = None, *, newest_only: bool = False) -> Iterator[View]:
+        """Iterate over the views, as :meth:`rapid.Cluster.views` does, waiting for each.
+
+        Args:
+            timeout: Seconds to wait for a view; None for no timeout. After a :class:`WaitTimeout` the
+                iterator stays usable.
+            newest_only: Whether a reader that is behind always skips to the newest view.
+
+        Raises:
+            StateError: :meth:`start` has not returned, or the member has failed.
+        """
+        require_bool("newest_only", newest_only)
+        return _Views(self.changes(timeout), newest_only=newest_only)
+
+    def watch(
+        self,
+        *,
+        joined: MemberCallback | None = None,
+        removed: MemberCallback | None = None,
+        updated: MemberCallback | None = None,
+        batch: BatchCallback | None = None,
+    ) -> Callable[[], None]:
+        """As :meth:`rapid.Cluster.watch`, with plain functions. They share one thread of their own."""
+        return self._subscribe(Differences(joined, removed, updated, batch, plain=True).list_calls)
+
     def changes(self, timeout: Duration | None = None) -> Changes:
         """Iterate over the changes, as :meth:`rapid.Cluster.changes` does, waiting for each.
 
@@ -263,7 +291,7 @@ class Cluster:
         member. Its exceptions are logged and counted.
 
         Args:
-            callback: A function that takes a change.
+            callback: A plain function that takes a change.
 
         Returns:
             A function that ends the subscription. A call that is under way is not interrupted.
@@ -271,16 +299,23 @@ class Cluster:
         Raises:
             StateError: The process cannot start a thread.
         """
-        require_callable("callback", callback, "a function that takes a change")
+        require_function("callback", callback, 1, "a plain function that takes a change", plain=True)
+        return self._subscribe(lambda change: [(callback, change)])
+
+    def _subscribe(self, list_calls: Callable[[Change], Iterable[Call]]) -> Callable[[], None]:
         changes = Changes(self._cluster)
 
         def follow() -> None:
             try:
                 for change in changes:
-                    try:
-                        callback(change)
-                    except BaseException as error:
-                        self._cluster._feed.callback_failed(callback, error)
+                    for callback, argument in list_calls(change):
+                        if changes._closed:
+                            return
+                        try:
+                            if inspect.iscoroutine(result := callback(argument)):  # a task runs by itself
+                                checked_plain("callback", callback, result)
+                        except BaseException as error:
+                            self._cluster._feed.callback_failed(callback, error)
             except StateError as error:
                 log.error("a subscription has ended", reason=str(error))
 
@@ -318,15 +353,17 @@ class Changes(Reader):
         return self
 
     def __next__(self) -> Change:
+        return self._wait(self.take, "a change")
+
+    def _wait(self, take: Callable[[], Result | None], what: str) -> Result:
         # the feed's lock may have been held by another thread when the process was forked
         self._cluster._services.require_same_process()
         require_no_loop()
         until = None if self._timeout is None else time.monotonic() + self._timeout
         while True:
             with self._feed.lock:
-                change = self.take()
-                if change is not None:
-                    return change
+                if (item := take()) is not None:
+                    return item
                 if self.ended:
                     raise StopIteration
                 woken = threading.Event()
@@ -335,7 +372,7 @@ class Changes(Reader):
                 left = None if until is None else min(threading.TIMEOUT_MAX, until - time.monotonic())
                 if not woken.wait(None if left is None else max(0.0, left)):
                     raise WaitTimeout(
-                        f"timed out after {self._timeout} s waiting for a change; you can continue to iterate"
+                        f"timed out after {self._timeout} s waiting for {what}; you can continue to iterate"
                     )
             finally:
                 # Ctrl-C may end the wait
@@ -345,6 +382,21 @@ class Changes(Reader):
         """End the iteration. Any thread may call this. Idempotent."""
         self._cluster._services.require_same_process()
         super().close()
+
+
+class _Views:
+    """An iterator over views. Unlike a generator, it survives a timeout."""
+
+    def __init__(self, changes: Changes, *, newest_only: bool) -> None:
+        self._changes = changes
+        self._filter = ViewFilter(changes, newest_only=newest_only)
+        self.close = changes.close
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> View:
+        return self._changes._wait(self._filter.take, "a view")
 
 
 def unwrap(of: Cluster) -> cluster.Cluster:

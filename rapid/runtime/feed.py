@@ -12,7 +12,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from math import inf
-from typing import Self
+from typing import Self, TypeVar
 
 from rapid.concurrency.futures import uncancellable_future
 from rapid.errors import StateError
@@ -37,6 +37,8 @@ from rapid.views.view import (
 
 BUFFER = 1024
 """The most changes kept for a slow reader."""
+
+Item = TypeVar("Item")
 
 
 class Feed:
@@ -361,11 +363,13 @@ class Changes(Reader):
         return self
 
     async def __anext__(self) -> Change:
+        return await self._wait(self.take)
+
+    async def _wait(self, take: Callable[[], Item | None]) -> Item:
         while True:
             with self._feed.lock:
-                change = self.take()
-                if change is not None:
-                    return change
+                if (item := take()) is not None:
+                    return item
                 if self.ended:
                     raise StopAsyncIteration
                 loop = asyncio.get_running_loop()
@@ -376,6 +380,42 @@ class Changes(Reader):
                 await woken
             finally:
                 self.stop_waiting(waker)
+
+
+class ViewFilter:
+    """Takes only the views from a reader's changes, or only the newest of them."""
+
+    def __init__(self, reader: Reader, *, newest_only: bool) -> None:
+        self._reader = reader
+        self._newest_only = newest_only
+        self._last: View | None = None
+
+    def take(self) -> View | None:
+        """Return the next view, as :meth:`Reader.take` does. The feed's lock must be held."""
+        found = None
+        while (found is None or self._newest_only) and (change := self._reader.take()) is not None:
+            # a buffer that overflows with other changes repeats its view
+            if isinstance(change, ViewChange | ViewGap) and change.view is not self._last:
+                found = self._last = change.view
+        return found
+
+
+class Views:
+    """An asynchronous iterator over views. Unlike a generator, it survives the cancellation of a wait."""
+
+    def __init__(self, changes: Changes, *, newest_only: bool) -> None:
+        self._changes = changes
+        self._filter = ViewFilter(changes, newest_only=newest_only)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> View:
+        return await self._changes._wait(self._filter.take)
+
+    async def aclose(self) -> None:
+        """End the iteration, as ``contextlib.aclosing`` does."""
+        self._changes.close()
 
 
 def _views(change: Change) -> int:
