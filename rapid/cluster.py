@@ -40,7 +40,7 @@ from rapid.views.differences import BatchCallback, Call, Differences, MemberCall
 from rapid.views.hashing import Key, Where
 from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
 from rapid.views.status import MemberState, MemberStatus
-from rapid.views.view import Change, View
+from rapid.views.view import Change, QuorumLost, View
 
 if TYPE_CHECKING:
     from rapid.runtime.health_checks import HealthCheck
@@ -121,6 +121,8 @@ class Cluster(Lifetime):
         self_check: A function without arguments that returns whether this process can do its work, or a
             :class:`SelfCheck` with other timing. While it fails, the member is *sick*: it keeps its vote, but
             hands off its work and is not ready, and rings and leaders skip it. :meth:`start` runs it first.
+        announce_age: Whether this member tells the others in which view it joined, so that it can lead by
+            ``view.leader(oldest=True)``. That takes one more view change after each of its joins.
 
     Raises:
         EndpointError: An address is not valid.
@@ -150,6 +152,7 @@ class Cluster(Lifetime):
         state: str | PathLike[str] | None = None,
         leave_at_sigterm: bool = True,
         self_check: CheckFunction | SelfCheck | None = None,
+        announce_age: bool = False,
     ) -> None:
         own = as_endpoint(listen)
         advertised = as_advertised(advertise)
@@ -169,6 +172,7 @@ class Cluster(Lifetime):
             state=state,
             leave_at_sigterm=leave_at_sigterm,
             self_check=self_check if isinstance(self_check, SelfCheck | None) else SelfCheck(self_check),
+            announce_age=announce_age,
             release=__version__,
         )
         if is_wildcard((known_as := advertised or own).host):
@@ -374,23 +378,50 @@ class Cluster(Lifetime):
         """This process as a member of the newest view; None while it is not in a view."""
         return self._in_view(self.status)
 
-    def is_leader(self, *, role: str | None = None, where: Where | None = None, name: str = "") -> bool:
+    def is_leader(
+        self,
+        *,
+        role: str | None = None,
+        where: Where | None = None,
+        name: str = "",
+        oldest: bool = False,
+        require_quorum: bool = False,
+    ) -> bool:
         """Return whether this member leads the newest view, with the arguments of :meth:`View.leader`.
 
         False while it is not in a view, and after a start from a state file until a majority has answered.
-        A member that is cut off may not know yet that there is a new leader:
-        use :func:`rapid.singleton` for work that must run on the leader only, and its token where two
-        leaders would do harm.
+        **By default a leader that is cut off stays one for the whole partition**, beside the new leader of
+        the majority. For work that must never run twice, use :class:`rapid.singleton` with ``exclusive``.
+
+        Args:
+            role: As for :meth:`View.leader`. So are ``where``, ``name`` and ``oldest``.
+            where: Only members for which this returns True are eligible.
+            name: Each name has a leader of its own.
+            oldest: Whether the eligible member that joined first leads.
+            require_quorum: Whether the result is False from :class:`QuorumLost` until the quorum is back. A
+                member needs more than ``settings.quorum_timeout`` to notice, so two leaders still overlap.
+
+        Raises:
+            SettingsError: ``oldest`` is set, but this member does not announce its age.
         """
         self._services.require_same_process()
+        require_bool("oldest", oldest)
+        require_bool("require_quorum", require_quorum)
+        if oldest and not (self._options.announce_age or (self._run and self._run.lease.age.is_announced)):
+            raise SettingsError(
+                "oldest", "this member does not announce its age; create it with Cluster(announce_age=True)"
+            )
         with self._feed.lock:
             status, confirmed = self.status, self._feed.confirmed
+            # the status of a leaving member does not show it
+            has_quorum = not any(isinstance(change, QuorumLost) for change in self._feed.since_view)
         me = self._in_view(status)
         return (
             confirmed
+            and (has_quorum or not require_quorum)
             and me is not None
             and status.view is not None
-            and status.view.leader(role=role, where=where, name=name) == me
+            and status.view.leader(role=role, where=where, name=name, oldest=oldest) == me
         )
 
     def _in_view(self, status: MemberStatus) -> Member | None:

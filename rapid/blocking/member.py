@@ -74,6 +74,7 @@ class Cluster:
         state: str | PathLike[str] | None = None,
         leave_at_sigterm: bool = True,
         self_check: CheckFunction | SelfCheck | None = None,
+        announce_age: bool = False,
     ) -> None:
         self._cluster = cluster.Cluster(
             listen,
@@ -93,6 +94,7 @@ class Cluster:
             state=state,
             leave_at_sigterm=leave_at_sigterm,
             self_check=self_check,
+            announce_age=announce_age,
         )
         self._cluster._has_own_loop = False
 
@@ -170,9 +172,19 @@ class Cluster:
         """As :attr:`rapid.Cluster.me`; it never blocks."""
         return self._cluster.me
 
-    def is_leader(self, *, role: str | None = None, where: Where | None = None, name: str = "") -> bool:
+    def is_leader(
+        self,
+        *,
+        role: str | None = None,
+        where: Where | None = None,
+        name: str = "",
+        oldest: bool = False,
+        require_quorum: bool = False,
+    ) -> bool:
         """As :meth:`rapid.Cluster.is_leader`; it never blocks."""
-        return self._cluster.is_leader(role=role, where=where, name=name)
+        return self._cluster.is_leader(
+            role=role, where=where, name=name, oldest=oldest, require_quorum=require_quorum
+        )
 
     @property
     def endpoint(self) -> Endpoint:

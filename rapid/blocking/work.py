@@ -92,6 +92,7 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
         hung_after: As for :class:`rapid.shards`. It watches the thread of the context, not the functions.
         move_when_hung: Whether the work moves to other members after such a hang.
         successor_timeout: Seconds for which saved state waits when no other member has entered the context.
+        oldest: Whether the eligible member that joined first leads, so that no joiner displaces it.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -120,6 +121,7 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
         hung_after: Duration = 10.0,
         move_when_hung: bool = False,
         successor_timeout: Duration | None = None,
+        oldest: bool = False,
     ) -> None:
         from rapid.work import singleton as leadership  # imported lazily for a faster start
 
@@ -143,6 +145,7 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
             hung_after=hung_after,
             move_when_hung=move_when_hung,
             successor_timeout=successor_timeout,
+            oldest=oldest,
         )
         super().__init__(member, self._singleton)
 

@@ -61,6 +61,11 @@ def configure(parser: argparse.ArgumentParser) -> None:
         metavar="NAME,...",
         help="like --shards, but without ranges: 1-10,21-30 is two shards named 1-10 and 21-30",
     )
+    shards.add_argument(
+        "--oldest",
+        action="store_true",
+        help="run the command on the member that joined first, so that it does not move when others join",
+    )
     parser.add_argument(
         "--grace",
         type=_parse_grace,
@@ -140,7 +145,15 @@ def run(args: argparse.Namespace) -> int:
     try:
         service = AgentService(configuration, report)
         runner = CommandRunner(
-            service._cluster, args.name, args.shards, command, environment, args.grace, _say, ignored
+            service._cluster,
+            args.name,
+            args.shards,
+            command,
+            environment,
+            args.grace,
+            _say,
+            ignored,
+            oldest=args.oldest,
         )
     except (EndpointError, MetadataError, SettingsError) as problem:
         source = written_in(problem, arguments, args.config)

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.consensus.statements import FAST, NO_RANK
+from rapid.overlay.age import mark_founder
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_2, ClusterId, Endpoint, Member
@@ -67,7 +68,7 @@ def found(
     """
     context, k = parts.context, parts.context.settings.k
     cluster_id = ClusterId(context.rng.randbytes(ClusterId.SIZE))
-    me, *others = members or [context.member]
+    me, *others = members or [mark_founder(context.member)]
     everyone = [replace(me, votes=me.votes or not any(other.votes for other in others)), *others]
     if predecessor is None:
         if isinstance(parts.state, Membership):

@@ -128,6 +128,7 @@ class MemberRun:
         self.call, self.call_later = self._driver.call, self._driver.call_later
         self.use_lease, self.release = self._driver.use_lease, self._driver.release
         self.lease = LeaseClient(self, feed, options.settings, idle=options.metadata.items() >= IDLE.items())
+        self.lease.age.is_announced = options.announce_age
         self.lease.share_deadline = self._driver.share_deadline
         self.lease.has_stopped_work = self._driver.has_stopped_work
         self._watchdog = Watchdog(feed, options, self._driver, self.lease, self._lifecycle)
@@ -323,6 +324,9 @@ class MemberRun:
             self._lifecycle.seats_changed(event.configuration)
         if isinstance(event, Installed):
             self.lease.on_installed(event)
+            if (me := event.configuration.member(self.endpoint)) is not None:
+                # a process that resumes is younger than all members of its stored view
+                self.lease.age.on_view(me, event.configuration.version + (not event.confirmed))
         if change is not None:
             # singletons wait for all changes of this input: a lost quorum may follow a view
             self._feed.pause()
@@ -429,6 +433,9 @@ class MemberRun:
                 resolve(self._left, agreed)
             case Evicted(rejoining=False):
                 self._end()
+            case Evicted() if was_member and self.lease.age.is_announced:
+                self.lease.age.on_evicted()
+                self._driver.call(self._correct_marks)
             case ForceNewClusterRejected(reason):
                 fail(self._forced, QuorumError(reason))
 

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, cast
 from rapid.arguments import require_bool, require_callable, require_flag, require_whole
 from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
 from rapid.errors import MetadataError, SettingsError
-from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS
+from rapid.overlay import age
+from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS, checked_metadata
 from rapid.protocol.lease.offers import OFFERS
 from rapid.protocol.options import NodeOptions
 from rapid.runtime.seeds import Directory
@@ -41,6 +42,7 @@ class Options(NodeOptions):
     tls: TLS | None = None
     state: str | os.PathLike[str] | None = None
     leave_at_sigterm: bool = True
+    announce_age: bool = False
     release: str = ""
     """The version of the library, for the status."""
 
@@ -60,12 +62,16 @@ class Options(NodeOptions):
             raise SettingsError("state", f"expected the path of a file, got {self.state!r}")
         require_bool("votes", self.votes)
         require_bool("leave_at_sigterm", self.leave_at_sigterm)
+        require_bool("announce_age", self.announce_age)
         require_flag("rejoin", self.rejoin)
         require_flag("merge", self.merge)
         require_whole("bootstrap_expect", self.bootstrap_expect, 1, 10_000)
         for key in (OFFERS, PACKED_OFFERS, LEVEL_KEY):
             if key in self.metadata:
                 raise MetadataError(f"the metadata key {key!r} is reserved for the library; choose another")
+        if self.announce_age:
+            age.require_room(self.metadata)
+            object.__setattr__(self, "metadata", checked_metadata({**self.metadata, age.AGE_KEY: ""}))
         NodeOptions.__post_init__(self)
         object.__setattr__(self, "checks", self.health_check is not None)
         object.__setattr__(self, "durable", self.state is not None)

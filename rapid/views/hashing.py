@@ -10,8 +10,10 @@ from typing import TypeVar
 
 from xxhash import xxh3_64_intdigest
 
-from rapid.arguments import require_callable, require_whole
+from rapid.arguments import require_whole
+from rapid.callables import checked_plain, require_function
 from rapid.errors import PlacementError, SettingsError
+from rapid.overlay.age import AGE_KEY, find_joined
 from rapid.overlay.member import SENDER_KEY, Member
 
 Where = Callable[[Member], bool]
@@ -32,27 +34,38 @@ def eligible(members: Iterable[Member], role: str | None, where: Where | None) -
     """
     if role is not None and not isinstance(role, str):
         raise SettingsError("role", f"expected a str, got {role!r}")
-    if where is not None:
-        require_callable("where", where, "a function that takes a member")
+    require_where(where)
     return tuple(
         member
         for member in members
         if SENDER_KEY not in member.metadata
         and (role is None or member.metadata.get("role") == role)
-        and (where is None or where(member))
+        and (where is None or checked_plain("where", where, where(member)))
     )
 
 
-def leader(members: Iterable[Member], name: str) -> Member | None:
+def require_where(where: Where | None) -> None:
+    """Raise :class:`SettingsError` unless this is None or a plain function that takes a member."""
+    if where is not None:
+        require_function("where", where, 1, "a plain function that takes a member", plain=True)
+
+
+def leader(members: Iterable[Member], name: str, *, oldest: bool = False) -> Member | None:
     """The member whose node id has the lowest hash under ``name``; None without members.
 
     The leader among n is random, so one more member becomes the leader with a probability of
     1 / (n + 1), and no function of the members alone can do better. Neither the cluster id nor the
     version enters: a leader stays the leader when the survivors continue as a new cluster.
+
+    With ``oldest``, only members that announce their age are eligible, and the hash only breaks a tie.
     """
     if not isinstance(name, str):
         raise SettingsError("name", f"expected a str, got {name!r}")
     seed = xxh3_64_intdigest(name.encode(errors="surrogatepass"))
+    if oldest:
+        announcing = [member for member in members if AGE_KEY in member.metadata]
+        first = min(map(find_joined, announcing), default=inf)
+        members = [member for member in announcing if find_joined(member) == first]
     return min(members, key=lambda m: (xxh3_64_intdigest(m.node_id, seed), m.endpoint), default=None)
 
 
@@ -60,8 +73,8 @@ class HashRing:
     """Assigns keys to members by weighted rendezvous hashing. Immutable.
 
     Every member draws a number for a key, and the highest owns it. So a member that joins takes keys
-    from the others and nothing else moves; when one is removed, its keys are spread over the rest. Members
-    are identified by their endpoints here: a process that is restarted at its address gets the same keys.
+    from the others and nothing else moves; when one is removed, its keys are spread over the rest. By
+    default the draws depend on the endpoint: a process that is restarted at its address gets the same keys.
 
     Args:
         members: The members that may own keys.
@@ -70,10 +83,17 @@ class HashRing:
             proportion to that number. The weight is 1 if it is missing, negative or not a number, and a
             member with 0 owns nothing.
         zone: The metadata key of a member's failure domain, such as its rack; None for no zones.
+        identity: The metadata key of a name that replaces the endpoint in the draws, so that a replica keeps
+            its keys at a new address. A member whose name is missing or empty draws by its endpoint. Of
+            several members with one name, only one is in the ring: the oldest that has ``announce_age``, or
+            else the one with the lowest endpoint.
 
     Raises:
-        SettingsError: ``replicas`` is less than 1.
+        SettingsError: ``replicas`` is less than 1, or ``identity`` is not a str.
     """
+
+    identity: str | None = None  # also for the pickles and subclasses of earlier releases
+    """The metadata key of the members' names; None if they draw by their endpoints."""
 
     def __init__(
         self,
@@ -82,14 +102,22 @@ class HashRing:
         replicas: int = 1,
         weight: str | None = "weight",
         zone: str | None = "zone",
+        identity: str | None = None,
     ) -> None:
         weighed = ((_weight(member, weight), member) for member in _checked_members(members))
         able = sorted((pair for pair in weighed if pair[0] > 0), key=lambda pair: (pair[0], pair[1].endpoint))
+        if identity is not None:
+            if not isinstance(identity, str) or not identity:
+                raise SettingsError("identity", f"expected a metadata key, such as 'name', got {identity!r}")
+            by_age = sorted((member for _, member in able), key=lambda m: (find_joined(m), m.endpoint))
+            holders = {_name(member, identity): member for member in reversed(by_age)}
+            able = [pair for pair in able if holders[_name(pair[1], identity)] is pair[1]]
+        self.identity = identity
         self.replicas: int = _count("replicas", replicas)
         """How many members own a key."""
         self.members: tuple[Member, ...] = tuple(member for _, member in able)
         """The members that may own keys, ordered by weight and endpoint."""
-        self._names = [str(member.endpoint).encode() for member in self.members]
+        self._names = [_name(member, identity) for member in self.members]
         self._weights = [w for w, _ in able]
         self._zones = ["" if zone is None else member.metadata.get(zone, "") for member in self.members]
         self._zoned = len(set(self._zones)) > 1
@@ -100,7 +128,8 @@ class HashRing:
     @property
     def layout(self) -> object:
         """A value that is equal for two rings when they give each key to the same endpoints."""
-        return self._names, self._weights, self._zones
+        endpoints = self.identity and [member.endpoint for member in self.members]
+        return self._names, self._weights, self._zones, endpoints
 
     def owner(self, key: RingKey) -> Member:
         """Return the member that owns the key.
@@ -238,6 +267,10 @@ def encode_key(key: RingKey) -> bytes:
         f"{key!r} cannot be a key of a ring: it is of type {type(key).__name__}; give a str, bytes, an int "
         "or a tuple of these"
     )
+
+
+def _name(member: Member, key: str | None) -> bytes:
+    return ((key and member.metadata.get(key)) or str(member.endpoint)).encode()
 
 
 def _weight(member: Member, key: str | None) -> float:

@@ -8,6 +8,7 @@ from dataclasses import KW_ONLY, InitVar, dataclass, fields, replace
 from functools import cached_property, lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
+from rapid.arguments import require_bool
 from rapid.overlay.agreed_values import NO_VALUES, AgreedValues
 from rapid.overlay.cut import Removal
 from rapid.overlay.member import PROTOCOL_LEVEL, Endpoint, Member, as_endpoint
@@ -172,7 +173,7 @@ class View:
         return self._by_endpoint.get(as_endpoint(endpoint))
 
     def since(self, before: View) -> ViewChange:
-        """Return all differences from an earlier view as one change. Use it after a :class:`ViewGap`.
+        """Return all differences from an earlier view as one change, as :meth:`Cluster.watch` does.
 
         Views do not record why a member was removed, so ``left`` is False for all of them.
         """
@@ -195,24 +196,33 @@ class View:
         return FencingToken(self.cluster_id, self.version)
 
     def leader(
-        self, *, role: str | None = None, where: placement.Where | None = None, name: str = ""
+        self,
+        *,
+        role: str | None = None,
+        where: placement.Where | None = None,
+        name: str = "",
+        oldest: bool = False,
     ) -> Member | None:
         """Return the leader, which is the same for all members that hold this view.
 
-        The leader stays when others are removed. A member that joins n others becomes the leader with a
-        probability of 1 / (n + 1). Members that hold different views may have different leaders.
+        The leader stays when others are removed. By default, a member that joins n others becomes the leader
+        with a probability of 1 / (n + 1). Members that hold different views may have different leaders.
 
         Args:
             role: Only members with this ``role`` in their metadata are eligible.
             where: Only members for which this returns True are eligible. It must depend only on the member.
             name: Each name has a leader of its own, so that several tasks do not all fall to one member.
+            oldest: Whether the eligible member that joined first leads, so that no joiner displaces it. Only
+                members with ``Cluster(announce_age=True)`` are eligible then. ``name`` only decides among
+                members that joined in the same view.
 
         Returns:
             The leader; None when no member is eligible.
         """
+        require_bool("oldest", oldest)
         if where is None:
-            return self._leaders(role, name)
-        return placement.leader(placement.eligible(self.members, role, where), name)
+            return self._leaders(role, name, oldest)
+        return placement.leader(placement.eligible(self.members, role, where), name, oldest=oldest)
 
     def ring(
         self,
@@ -222,6 +232,7 @@ class View:
         zone: str | None = "zone",
         role: str | None = None,
         where: placement.Where | None = None,
+        identity: str | None = None,
     ) -> placement.HashRing:
         """Return the ring that assigns keys to members; see :class:`HashRing`.
 
@@ -234,10 +245,13 @@ class View:
             role: Only members with this ``role`` in their metadata are in the ring.
             where: Only members for which this returns True are in the ring. It must depend only on the
                 member.
+            identity: The metadata key of a name by which a replica keeps its keys at a new address; None to
+                identify members by their endpoints.
         """
         if where is None:
-            return self._rings(replicas, weight, zone, role)
-        return _ring_of(placement.eligible(self.members, None, where), replicas, weight, zone, role)
+            return self._rings(replicas, weight, zone, role, identity)
+        members = placement.eligible(self.members, None, where)
+        return _ring_of(members, replicas, weight, zone, role, identity)
 
     def offering(self, kind: str, name: str = "") -> View:
         """Return this view with only the members that may get items of a context.
@@ -264,23 +278,28 @@ class View:
     # the caches hold only the members: a reference to the view would be a cycle
 
     @cached_property
-    def _leaders(self) -> Callable[[str | None, str], Member | None]:
+    def _leaders(self) -> Callable[[str | None, str, bool], Member | None]:
         return lru_cache(maxsize=RESULTS_KEPT)(partial(_leader_of, self.members))
 
     @cached_property
-    def _rings(self) -> Callable[[int, str | None, str | None, str | None], placement.HashRing]:
+    def _rings(self) -> Callable[[int, str | None, str | None, str | None, str | None], placement.HashRing]:
         return lru_cache(maxsize=RESULTS_KEPT)(partial(_ring_of, self.members))
 
 
-def _leader_of(members: tuple[Member, ...], role: str | None, name: str) -> Member | None:
-    return placement.leader(placement.eligible(members, role, None), name)
+def _leader_of(members: tuple[Member, ...], role: str | None, name: str, oldest: bool) -> Member | None:
+    return placement.leader(placement.eligible(members, role, None), name, oldest=oldest)
 
 
 def _ring_of(
-    members: tuple[Member, ...], replicas: int, weight: str | None, zone: str | None, role: str | None
+    members: tuple[Member, ...],
+    replicas: int,
+    weight: str | None,
+    zone: str | None,
+    role: str | None,
+    identity: str | None,
 ) -> placement.HashRing:
     members = placement.eligible(members, role, None)
-    return placement.HashRing(members, replicas=replicas, weight=weight, zone=zone)
+    return placement.HashRing(members, replicas=replicas, weight=weight, zone=zone, identity=identity)
 
 
 @dataclass(frozen=True)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Generic
 
 from xxhash import xxh3_64_hexdigest, xxh32_intdigest
 
+from rapid.errors import SettingsError
 from rapid.overlay.member import Endpoint, Member
 from rapid.runtime.services.lease_rules import Offer, select_offers
 from rapid.views.hashing import HashRing, Key, RingKey, encode_key, require_ring
@@ -120,12 +122,31 @@ class ByRing(Generic[Key]):
         self._ring = ring
         self._even = even
         self._newest: tuple[object, Table[Key]] = (None, {})
+        self._identity: str | None = None
+
+    def fix_identity(self, *samples: View) -> str | None:
+        """Return the ``identity`` of the ring, which the block announces and which may then not change.
+
+        It is that of the first sample for which the function returns a ring.
+        """
+        for view in samples:
+            with suppress(Exception):  # a function that fails for a real view ends the block then
+                self._identity = self._ring(view).identity
+                break
+        return self._identity
 
     def __call__(self, view: View, items: Sequence[Key]) -> Table[Key]:
         ring = self._ring(view)
         require_ring("ring", ring)
-        if not ring.members:
+        # members of 0.1.0 ignore the rule of an offer, and would find other owners than a ring with names
+        if not ring.members or (ring.identity and not view.follows_offers):
             return dict.fromkeys(items)
+        if ring.identity != self._identity:
+            raise SettingsError(
+                "ring",
+                f"it returned a ring with identity={ring.identity!r}, but the context has announced"
+                f" {self._identity!r}; use the same identity for every view",
+            )
         # members of an older release know only the ring
         even = self._even and view.follows_offers
         key, newest = (ring.layout, even, items), self._newest

@@ -55,7 +55,7 @@ class Block(Generic[Key]):
         if self._supervisor is not None:
             raise StateError("this context can be entered only once; create a new one")
         services = self._services
-        services.require_view()
+        self._prepare(services.require_view())
         offer = self._create_offer(services)
         with services.environment.entered(), unguarded():
             supervisor = Supervisor(services, self._job, self._assignment, offer)
@@ -76,13 +76,17 @@ class Block(Generic[Key]):
         if ends := [one.ended for one in earlier if isinstance(one, Supervisor) and one.is_abandoned]:
             await asyncio.wait(map(asyncio.wrap_future, ends), timeout=self._services.settings.lease)
 
+    def _prepare(self, view: View) -> None:
+        """Do what has to precede the offer, in the member's newest view."""
+
     def _create_offer(self, services: Services) -> Offer | None:
         job, assignment = self._job, self._assignment
         if not (job.exclusive and job.works):
             return None
         items = rule = ""
-        if isinstance(assignment, Assignment) and job.kind == "shards":
-            items, rule = fingerprint(tuple(assignment.items)), assignment.rule
+        if isinstance(assignment, Assignment):
+            items = fingerprint(tuple(assignment.items)) if job.kind == "shards" else ""
+            rule = assignment.rule
         offer = Offer(
             job.kind, job.name, float(services.settings.lease), items, rule, job.handoff, job.stateful
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
 
 from xxhash import xxh3_64_intdigest
 
@@ -36,8 +37,9 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
     its shards begin elsewhere 1.1 leases after its removal, without state. A member that
     cannot reach a majority cancels all functions before the others begin.
 
-    All members must pass the same ``ring``. A context with neither ``run`` nor ``handle`` owns no shards: it
-    only looks up and calls their owners.
+    All members must pass the same ``ring``, except for its ``identity``: where that differs, only the largest
+    group gets shards. A context with neither ``run`` nor ``handle`` owns no shards: it only looks up and
+    calls their owners.
 
     Args:
         cluster: The member, which must have started when the context is entered.
@@ -147,10 +149,9 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         items = sort_items(_list_shards(names))
         self._shards = frozenset(items)
         # with these, the owner of a shard or the shard of a key depends on the whole list
-        rule = fingerprint((even, items)) if even or isinstance(names, int) else ""
-        super().__init__(
-            cluster, job, Assignment("shards", name, items, ByRing[Key](ring, even=even), rule=rule)
-        )
+        rule = self._rule = fingerprint((even, items)) if even or isinstance(names, int) else ""
+        self._by_ring = ByRing[Key](ring, even=even)
+        super().__init__(cluster, job, Assignment("shards", name, items, self._by_ring, rule=rule))
 
     @property
     def running(self) -> tuple[Key, ...]:
@@ -215,6 +216,16 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
         """
         self._require_shard(shard)
         return await self._call(shard, payload, to_seconds("timeout", timeout))
+
+    def _prepare(self, view: View) -> None:
+        """Add the ring's ``identity`` to the rule, so that members with another one share no work."""
+        if isinstance(self._assignment, Assignment):
+            # the function may expect only members that take shards, or several of them
+            others, me = view.offering("shards", self._job.name), self._services.endpoint
+            takers = tuple(one for one in view.members if one in others or one.endpoint == me)
+            samples = [replace(view, members=takers), others] if self._job.works else [others, view]
+            if identity := self._by_ring.fix_identity(*samples):
+                self._assignment.rule = fingerprint((self._rule, identity))
 
     def _require_shard(self, shard: Key) -> None:
         # placed shards come and go

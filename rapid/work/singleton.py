@@ -6,12 +6,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from types import TracebackType
 from typing import Any
 
-from rapid.arguments import require_callable
+from rapid.arguments import require_bool
+from rapid.callables import require_function
 from rapid.cluster import Cluster
 from rapid.durations import Duration, to_seconds
 from rapid.errors import StateError
 from rapid.overlay.member import Member
-from rapid.views.hashing import Where
+from rapid.views.hashing import Where, require_where
 from rapid.views.token import FencingToken
 from rapid.views.view import View
 from rapid.work.assignment import Assignment, Table
@@ -95,6 +96,9 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         successor_timeout: Seconds for which saved state waits when no other member has entered the context.
         cancel_tasks: Whether tasks that the functions do not wait for are cancelled when the lease lapses or
             the singleton moves, and so are the tasks that their timers create later.
+        oldest: Whether the eligible member that joined first leads, so that no joiner displaces it. Entering
+            the context announces this member's age. With ``exclusive``, members may differ in this option,
+            as in a rollout: only the larger group is eligible, and on a tie the one without ``oldest``.
 
     Raises:
         SettingsError: An argument is not valid.
@@ -123,11 +127,12 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         move_when_hung: bool = False,
         successor_timeout: Duration | None = None,
         cancel_tasks: bool = False,
+        oldest: bool = False,
     ) -> None:
         if not exclusive and handle is None:
-            require_callable("run", run, "an async function that takes a fencing token")
-        if where is not None:
-            require_callable("where", where, "a function that takes a member")
+            require_function("run", run, 1, "an async function that takes a fencing token")
+        require_where(where)
+        require_bool("oldest", oldest)
         self._thread_calls = ThreadCalls()
         lease = read_lease(cluster)
         job: Job[str] = Job(
@@ -152,7 +157,11 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         )
         self._role = role
         self._where = where
-        super().__init__(cluster, job, Assignment("singleton", name, [name], self._elect, offered=exclusive))
+        self._oldest = oldest
+        rule = "oldest" if oldest else ""
+        super().__init__(
+            cluster, job, Assignment("singleton", name, [name], self._elect, rule=rule, offered=exclusive)
+        )
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -181,9 +190,19 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
         """Run ``handle`` on the owner, and return its response; as :meth:`rapid.shards.call`."""
         return await self._call(self._job.name, payload, to_seconds("timeout", timeout))
 
+    def _prepare(self, view: View) -> None:
+        lease = self._services.lease
+        if self._oldest and self._job.works and not lease.age.is_announced:
+            me = view.member(self._services.endpoint)
+            lease.age.announce({} if me is None else me.metadata)
+            if not self._job.exclusive:  # otherwise the offer brings the mark along
+                lease.offer(self, None)
+
     def _elect(self, view: View, items: Sequence[str]) -> Table[str]:
+        # members of 0.1.0 ignore the rule of an offer, and know only the default leader
+        oldest = self._oldest and (view.follows_offers or not self._job.exclusive)
         try:
-            leader = view.leader(role=self._role, where=self._where, name=self._job.name)
+            leader = view.leader(role=self._role, where=self._where, name=self._job.name, oldest=oldest)
         except Exception:
             raise
         except BaseException as error:

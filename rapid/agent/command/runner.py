@@ -39,6 +39,7 @@ class CommandRunner:
         grace: Seconds that the command has to end when it is stopped on purpose.
         say: Prints a line for the operator.
         ignored: The signals that the command ignores at its start.
+        oldest: Whether a singleton runs on the oldest member.
     """
 
     def __init__(
@@ -51,6 +52,8 @@ class CommandRunner:
         grace: float,
         say: Callable[[str], None],
         ignored: Sequence[int] = (),
+        *,
+        oldest: bool = False,
     ) -> None:
         self.status = 0
         """The exit status: that of the command, as a shell reports it."""
@@ -73,7 +76,7 @@ class CommandRunner:
         if names is None:
             run, drain = partial(self._run, None), partial(self._drain, None)
             self.block = singleton(
-                cluster, run, name=name, exclusive=True, drain=drain, handoff_timeout=timeout
+                cluster, run, name=name, exclusive=True, drain=drain, handoff_timeout=timeout, oldest=oldest
             )
         else:
             self.block = shards(

@@ -8,6 +8,7 @@ from concurrent.futures import Future
 from math import inf
 from typing import TYPE_CHECKING, Protocol
 
+from rapid.overlay.age import OwnAge
 from rapid.protocol.lease.durations import Durations
 from rapid.protocol.lease.offers import Offer
 from rapid.runtime.announcer import Announcer
@@ -85,6 +86,8 @@ class LeaseClient:
         self._member = member
         self._feed = feed
         self._announcer = Announcer(member, lambda: feed.closed, idle=idle)
+        self.age: OwnAge = OwnAge()
+        """The mark of the member's age. It changes with the next announcement."""
         self.is_warming_up: bool = False
         """Whether the first lease waits for the witness, and no longer than in any new cluster."""
         self._work: dict[Work, None] = {}
@@ -171,7 +174,7 @@ class LeaseClient:
 
     def with_marks(self, metadata: Mapping[str, str]) -> dict[str, str]:
         """Return the metadata with the library's present marks in place of earlier ones."""
-        return self._announcer.with_marks(metadata)
+        return self._announcer.with_marks(self.age.with_mark(metadata))
 
     # the lease
 
