@@ -2,15 +2,51 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields, replace
 from math import inf
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
 from rapid.arguments import require_bool, require_number
-from rapid.durations import require_seconds
+from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError
 from rapid.values import public_value
+
+
+class _Arguments(TypedDict, total=False):
+    """The fields of :class:`Settings` as arguments, for type checkers. Times may have any form here."""
+
+    k: int
+    h: int
+    l: int  # noqa: E741 - as in Settings
+    probe_interval: Duration
+    probe_timeout: Duration
+    probe_retry: Duration
+    detector_window: int
+    detector_failures: int
+    batch_idle_window: Duration
+    batch_max_delay: Duration
+    join_idle_window: Duration
+    gossip_interval: Duration
+    full_mesh_limit: int
+    fast_round_timeout: Duration
+    coordinator_stagger: Duration
+    reinforcement_timeout: Duration
+    report_lifetime: Duration
+    quorum_timeout: Duration
+    join_attempt_timeout: Duration
+    join_backoff: Duration
+    join_timeout: Duration
+    join_warning: Duration
+    rejoin_timeout: Duration
+    bootstrap_delay: Duration
+    seed_probe_interval: Duration
+    leave_timeout: Duration
+    exit_timeout: Duration
+    lease: Duration
+    view_history: int
+    message_limit: int
+    queue_limit: int
 
 
 @public_value
@@ -146,6 +182,10 @@ class Settings:
     thread of the GIL. It never changes an interval that the application has set. False on one member applies
     to its whole process."""
 
+    if TYPE_CHECKING:
+
+        def __init__(self, **settings: Unpack[_Arguments]) -> None: ...
+
     def __post_init__(self) -> None:
         for field in fields(self):
             value = getattr(self, field.name)
@@ -162,12 +202,12 @@ class Settings:
                     raise SettingsError(name, problem.format(value, settings=self))
 
     @classmethod
-    def lan(cls, **changes: Any) -> Settings:
+    def lan(cls, **changes: Unpack[_Arguments]) -> Settings:
         """Settings for one data centre: the defaults, with the paper's 1 s between probes."""
         return cls(**changes)
 
     @classmethod
-    def wan(cls, **changes: Any) -> Settings:
+    def wan(cls, **changes: Unpack[_Arguments]) -> Settings:
         """Settings for members that are far apart: longer timeouts for probes and rounds."""
         base = cls(
             probe_interval=5.0,
@@ -190,10 +230,10 @@ class Settings:
             exit_timeout=5.0,
             lease=10.0,
         )
-        return replace(base, **changes)
+        return _change(base, changes)
 
     @classmethod
-    def local(cls, **changes: Any) -> Settings:
+    def local(cls, **changes: Unpack[_Arguments]) -> Settings:
         """Settings for one machine, or for tests: every interval and timeout is short."""
         base = cls(
             probe_interval=0.2,
@@ -216,7 +256,11 @@ class Settings:
             leave_timeout=3.0,
             lease=1.0,
         )
-        return replace(base, **changes)
+        return _change(base, changes)
+
+
+def _change(base: Settings, changes: Mapping[str, Any]) -> Settings:
+    return replace(base, **changes)
 
 
 _CHECKS: tuple[tuple[str, Callable[[Settings, Any], bool], str], ...] = (

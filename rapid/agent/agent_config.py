@@ -119,7 +119,7 @@ class AgentConfig:
 
     def as_settings(self) -> Settings:
         """Return the settings of the member. Raises :class:`SettingsError` when they are invalid."""
-        changes = {}
+        changes: dict[str, Any] = {}
         for name, value in self.settings.items():
             try:
                 changes[name] = read_setting(name, value)
