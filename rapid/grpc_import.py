@@ -9,12 +9,15 @@ that connects without TLS.
 
 Before 1.78 a forked child may never end: when it frees the last object of grpc.aio, it waits for a thread of
 gRPC that it has not inherited. See :func:`let_children_end`.
+
+When gRPC cannot start one of its threads, it aborts or hangs. See :func:`require_threads`.
 """
 
 from __future__ import annotations
 
 import os
 import sys
+import threading
 from functools import cache
 from time import monotonic, sleep
 
@@ -44,9 +47,60 @@ def _number(version: str) -> tuple[int, ...]:
     return tuple(map(int, version.split(".")[:2]))
 
 
+def threads_of_grpc() -> set[str]:
+    """The names of the threads that gRPC is running in this process. Only Linux can tell; empty elsewhere.
+
+    A thread gets its name when it first runs, so this misses gRPC for a moment after its first use.
+    """
+    try:
+        tasks = os.listdir("/proc/self/task")
+    except OSError:
+        return set()
+    return {name for name in map(_thread_name, tasks) if name.startswith(_THREADS)}
+
+
+def _thread_name(task: str) -> str:
+    try:
+        with open(f"/proc/self/task/{task}/comm", encoding="utf-8") as file:
+            return file.read().strip()
+    except OSError:
+        return ""  # the thread has ended since it was listed
+
+
+def require_threads() -> None:
+    """Raise :class:`StateError` unless gRPC runs already, or this process can start its threads.
+
+    It tries them out, because the limits of the user, of the control group and of memory all apply.
+    """
+    if threads_of_grpc():
+        return
+    # a pool of 4 to 16 workers, its lifeguard, the timer, the poller of grpc.aio, and one to spare
+    needed = min(max(os.cpu_count() or 1, 4), 16) + 4
+    release, started = threading.Event(), []
+    try:
+        for _ in range(needed):
+            thread = threading.Thread(target=release.wait, name="rapid trial", daemon=True)
+            thread.start()
+            started.append(thread)
+    except RuntimeError as error:
+        raise StateError(
+            f"gRPC needs {needed} threads, but this process can start only {len(started)} more; raise its"
+            " limit, such as ulimit -u, TasksMax or the container's pids limit"
+        ) from error
+    finally:
+        release.set()
+        until = monotonic() + ENDING_TIMEOUT
+        for thread in started:
+            thread.join()
+            # the system counts a thread until a moment after the join
+            while os.path.exists(f"/proc/self/task/{thread.native_id}") and monotonic() < until:
+                sleep(0)
+
+
 _was_imported = "grpc._cython.cygrpc" in sys.modules
 _value = os.environ.get(VARIABLE)
 
+require_threads()
 _set = {name: value for name, value in _WANTED.items() if name not in os.environ}
 os.environ.update(_set)
 try:
@@ -73,26 +127,6 @@ def is_safe(version: str, value: str | None, *, was_imported: bool) -> bool:
 
 _used_before_fork: int | None = None
 """The id of the ancestor that used gRPC when it forked; None when there was none."""
-
-
-def threads_of_grpc() -> set[str]:
-    """The names of the threads that gRPC is running in this process. Only Linux can tell; empty elsewhere.
-
-    A thread gets its name when it first runs, so this misses gRPC for a moment after its first use.
-    """
-    try:
-        tasks = os.listdir("/proc/self/task")
-    except OSError:
-        return set()
-    return {name for name in map(_thread_name, tasks) if name.startswith(_THREADS)}
-
-
-def _thread_name(task: str) -> str:
-    try:
-        with open(f"/proc/self/task/{task}/comm", encoding="utf-8") as file:
-            return file.read().strip()
-    except OSError:
-        return ""  # the thread has ended since it was listed
 
 
 def _note_fork() -> None:

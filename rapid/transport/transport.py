@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from rapid.deprecated.wire import refuse_pieces
 from rapid.errors import BindError, TLSError
-from rapid.grpc_import import grpc, let_children_end, require_usable, warn_at_fork
+from rapid.grpc_import import grpc, let_children_end, require_threads, require_usable, warn_at_fork
 from rapid.log import log
 from rapid.overlay.member import Endpoint
 from rapid.proto.codec import Encoder, pad
@@ -205,6 +205,7 @@ class Transport:
             self._server, port = self._virtual.bind(listen.port, _Service(self), options)
             return Endpoint(listen.host, port)
         await try_bind(listen)
+        require_threads()
         let_children_end()
         warn_at_fork()
         warn_of_pure_protobuf()
