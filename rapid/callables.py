@@ -46,7 +46,7 @@ def require_function(
 
 def checked_plain(field: str, function: object, result: Result) -> Result:
     """Return the result of a plain function, unless it is awaitable. A lambda can hide an async function."""
-    if type(result) is not bool and inspect.isawaitable(result):
+    if result is not None and type(result) is not bool and inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()
         raise SettingsError(

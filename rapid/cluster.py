@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from rapid import __version__, deprecated
 from rapid.arguments import require_bool, require_whole
-from rapid.callables import checked_plain, require_function
+from rapid.callables import as_async, checked_plain, require_function
 from rapid.durations import Duration, require_seconds, to_seconds
 from rapid.errors import (
     EndpointError,
@@ -215,7 +215,7 @@ class Cluster(Lifetime):
             StateFileError: The file of ``state`` cannot be used.
             JoinError: No cluster admitted this member within ``settings.join_timeout`` of the first look-up
                 of the seeds, or fewer than ``bootstrap_expect`` members were in it soon after.
-            StateError: This was called before, or the process cannot start a thread.
+            StateError: This was called before, or the process cannot start the threads that it needs.
         """
         return await super().start()
 
@@ -737,7 +737,8 @@ async def _ring_changes(changes: Changes, follower: RingFollower[Key]) -> AsyncI
 def _seed_provider(seeds: Iterable[str | Endpoint] | SeedProvider) -> SeedProvider | None:
     """Return the provider of the seeds; None without any."""
     if callable(seeds):
-        return seeds
+        require_function("seeds", seeds, 0, "an async function without arguments", may_yield=True)
+        return as_async(seeds)
     found = as_seeds(seeds)
     return static(found) if found else None
 

@@ -20,7 +20,8 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from rapid.arguments import require_callable, require_whole
+from rapid.arguments import require_whole
+from rapid.callables import as_async, require_function
 from rapid.durations import Duration, to_seconds
 from rapid.errors import EndpointError, SettingsError
 from rapid.overlay.member import Endpoint
@@ -261,7 +262,7 @@ def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProv
     Raises:
         SettingsError: An argument is not valid.
     """
-    require_callable("provider", provider, "a provider, such as discovery.dns(name, port)")
+    require_function("provider", provider, 0, "a provider, such as discovery.dns(name, port)", may_yield=True)
     if isinstance(provider, Directory | Witnessing):
         raise SettingsError(
             "provider", "this provider already detects which members have exited; pass it without witness()"
@@ -269,7 +270,7 @@ def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProv
     seconds = to_seconds("wait", wait)
     if seconds is not None and not 0 < seconds < inf:
         raise SettingsError("wait", f"{wait}: expected a finite number of seconds above 0")
-    return Witnessing(provider, seconds)
+    return Witnessing(as_async(provider), seconds)
 
 
 def _expand_home(path: str | os.PathLike[str]) -> Path:

@@ -7,6 +7,7 @@ from typing import Any, Self, TypeVar, cast
 
 from rapid.blocking.member import Cluster, unwrap
 from rapid.blocking.work import ThreadBlock, on_thread
+from rapid.callables import require_function
 from rapid.durations import Duration
 from rapid.errors import CallError
 from rapid.overlay.member import Endpoint, Member
@@ -34,9 +35,9 @@ class messages:  # noqa: N801 - it reads like a function: with blocking.messages
         from rapid.messaging import block  # imported lazily for a faster start
 
         member = unwrap(cluster)
-        for field, function in (("handle", handle), ("missed", missed)):
+        for field, function, count in (("handle", handle, 2), ("missed", missed, 0)):
             if function is not None:  # the block below sees only the wrapper
-                block.require_function(field, function, "a plain function")
+                require_function(field, function, count, "a plain function")
         self._messages = block.messages(
             member,
             name,

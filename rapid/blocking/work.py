@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self
 
 from rapid import cluster
 from rapid.blocking.member import Cluster, unwrap
+from rapid.callables import require_function
 from rapid.concurrency.no_loop import require_no_loop
 from rapid.durations import Duration
 from rapid.overlay.member import Member
@@ -18,6 +19,7 @@ from rapid.views.hashing import Key, RingKey, Where
 from rapid.views.ring_changes import MakeRing
 from rapid.views.token import FencingToken
 from rapid.views.view import View
+from rapid.work.signatures import require_work
 
 if TYPE_CHECKING:
     from datetime import datetime, tzinfo
@@ -126,6 +128,7 @@ class singleton(ThreadBlock):  # noqa: N801 - it reads like a function: with blo
         from rapid.work import singleton as leadership  # imported lazily for a faster start
 
         member = unwrap(cluster)
+        require_work(on_thread=True, run=run, handle=handle, drain=drain, save=save, restore=restore)
         self._singleton = leadership.singleton(
             member,
             on_thread("run", run),
@@ -229,6 +232,7 @@ class shards(ThreadBlock, Generic[Key]):  # noqa: N801 - it reads like a functio
         from rapid.work import shards as sharding  # imported lazily for a faster start
 
         member = unwrap(cluster)
+        require_work("shard", on_thread=True, run=run, handle=handle, drain=drain, save=save, restore=restore)
         self._shards = sharding.shards(
             member,
             names,
@@ -303,12 +307,12 @@ class schedule(ThreadBlock):  # noqa: N801 - it reads like a function: with bloc
         from rapid.scheduling.job import choose_name
         from rapid.work.on_thread import OnThread, requires_arguments
 
-        member = unwrap(cluster)
+        member, instead = unwrap(cluster), "a function that takes a tick and a token"
+        stops = callable(job) and requires_arguments(job, 3)
+        require_function("job", job, 2 + stops, instead)
         self._schedule = scheduling.schedule(
             member,
-            OnThread(
-                "job", job, "a function that takes a tick and a token", stops=requires_arguments(job, 3)
-            ),
+            OnThread("job", job, instead, stops=stops),
             every=every,
             cron=cron,
             name=choose_name(name, job),

@@ -21,12 +21,13 @@ from rapid.values import public_value
 class FailureDetector(Protocol):
     """Decides whether one subject is faulty, from the outcomes of the probes that this member sends it.
 
-    Derive from this, or write a class with ``record`` and ``faulty``:
-    ``Cluster(failure_detector=MyDetector)`` creates one for each *subject*, that is, each member that this
-    one probes. Its decision may change with every outcome.
+    Derive from this, or write a class with the plain method ``record`` and the property or attribute
+    ``faulty``: ``Cluster(failure_detector=MyDetector)`` creates one for each *subject*, that is, each member
+    that this one probes. The library's detectors only hold parameters, so do not derive from them. To build
+    on one, keep its state, such as ``WindowedDetector()()``, in your own class.
 
-    Both methods run on the protocol's thread, so they must not block or read a clock. A detector that raises
-    is replaced by the default one.
+    Both run on the protocol's thread, so they must not block or read a clock. A detector that raises is
+    replaced by the default one, with a warning.
     """
 
     def record(self, answered: bool, now: float) -> None:
@@ -43,7 +44,10 @@ class FailureDetector(Protocol):
 
     @property
     def faulty(self) -> bool:
-        """Whether the recorded outcomes show the subject to be faulty. Read after each failed probe."""
+        """Whether the recorded outcomes show the subject to be faulty.
+
+        It is read after each failed probe, and after each answer for as long as it is true.
+        """
         raise NotImplementedError
 
 

@@ -10,10 +10,11 @@ from typing import Any
 
 import rapid
 from rapid.arguments import require_flag
+from rapid.callables import require_function
 from rapid.concurrency.mailbox import Mailbox
 from rapid.errors import MissingExtraError, SettingsError
 from rapid.integrations.topic import GivenCluster, Topic
-from rapid.messaging.block import require_function, require_name
+from rapid.messaging.block import require_name
 
 try:
     from socketio.async_pubsub_manager import AsyncPubSubManager
@@ -98,7 +99,7 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
         require_flag("write_only", write_only or False)
         require_name("channel", channel if isinstance(channel, str) else str(channel), "socketio:")
         if missed is not None:
-            require_function("missed", missed, "a function without arguments")
+            require_function("missed", missed, 0, "a function without arguments")
         self._missed = missed
         self._inbox: _Inbox | None = None
         """It exists from the first client on."""

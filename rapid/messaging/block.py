@@ -11,7 +11,8 @@ from contextvars import copy_context
 from math import inf
 from typing import TYPE_CHECKING, Any, Self
 
-from rapid.arguments import require_callable, require_whole
+from rapid.arguments import require_whole
+from rapid.callables import require_function
 from rapid.cluster import Cluster
 from rapid.durations import Duration, to_seconds
 from rapid.errors import (
@@ -63,15 +64,6 @@ def require_name(field: str, name: object, prefix: str = "") -> None:
         raise SettingsError(field, f"expected a printable string of at most {limit} bytes, got {name!r:.80}")
 
 
-def require_function(field: str, function: object, instead: str) -> None:
-    """Raise :class:`SettingsError` unless a call of the function runs its body."""
-    require_callable(field, function, instead)
-    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise SettingsError(
-            field, f"{function!r} yields, and calling a generator does not run it; expected {instead}"
-        )
-
-
 class messages:  # noqa: N801 - it reads like a function: async with rapid.messages(...)
     """Exchange messages with the members in a context of the same name. It needs no lease or quorum::
 
@@ -120,9 +112,9 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             raise SettingsError("cluster", f"expected a rapid.Cluster, not {cluster!r}; {advice}")
         require_name("name", name)
         if handle is not None:
-            require_function("handle", handle, "a function that takes a sender and a payload")
+            require_function("handle", handle, 2, "a function that takes a sender and a payload")
         if missed is not None:
-            require_function("missed", missed, "a function without arguments")
+            require_function("missed", missed, 0, "a function without arguments")
         require_whole("queue_limit", queue_limit, 1)
         self._cluster = cluster
         self._services = services_of(cluster)

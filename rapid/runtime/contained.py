@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from logging import WARNING
 
+from rapid.callables import checked_plain
 from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
 from rapid.log import log
 
@@ -27,7 +29,10 @@ def contained(
 
 
 class ContainedDetector:
-    """A failure detector of the application. The default one replaces it as soon as it raises."""
+    """A failure detector of the application. The default one replaces it as soon as it raises.
+
+    The protocol reads the verdict at any time. This asks for it only when :class:`FailureDetector` says so.
+    """
 
     def __init__(
         self, make: FailureDetectorFactory, default: FailureDetectorFactory, failed: Callable[[], bool]
@@ -35,6 +40,8 @@ class ContainedDetector:
         self._make = make
         self._default = default
         self._failed = failed
+        self.faulty = False
+        """The verdict. After a replacement the default detector starts without a history."""
         try:
             self._failure_detector = make()
         except BaseException as error:
@@ -43,21 +50,21 @@ class ContainedDetector:
     def record(self, answered: bool, now: float) -> None:
         """Record the outcome of a probe."""
         try:
-            self._failure_detector.record(answered, now)
+            self._record(answered, now)
         except BaseException as error:
             self._replace(error)
-            self._failure_detector.record(answered, now)
+            self._record(answered, now)
 
-    @property
-    def faulty(self) -> bool:
-        """The verdict. After a replacement the default detector starts without a history."""
-        try:
-            return bool(self._failure_detector.faulty)
-        except BaseException as error:
-            self._replace(error)
-            return self._failure_detector.faulty
+    def _record(self, answered: bool, now: float) -> None:
+        record: Callable[[bool, float], object] = self._failure_detector.record
+        checked_plain("failure_detector", record, record(answered, now))
+        if self.faulty or not answered:
+            verdict = checked_plain("failure_detector", "faulty", self._failure_detector.faulty)
+            if callable(verdict):
+                raise TypeError(f"faulty is {verdict!r}; expected True or False")
+            self.faulty = bool(verdict)
 
     def _replace(self, error: BaseException) -> None:
         self._failure_detector = self._default()
         if self._failed():
-            log.warning(DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)
+            log.report(WARNING, DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)

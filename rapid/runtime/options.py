@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cached_property
 from typing import TYPE_CHECKING, cast
 
-from rapid.arguments import require_bool, require_callable, require_flag, require_whole
-from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
+from rapid.arguments import require_bool, require_flag, require_whole
+from rapid.callables import as_async, is_async, require_function
+from rapid.detection.failure_detector import (
+    ConsecutiveDetector,
+    FailureDetector,
+    FailureDetectorFactory,
+    PhiAccrualDetector,
+    WindowedDetector,
+)
 from rapid.errors import MetadataError, SettingsError
 from rapid.overlay import age
 from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS, checked_metadata
@@ -26,6 +35,8 @@ if TYPE_CHECKING:
 
 AnyFailureDetector = FailureDetectorFactory | Callable[[], FailureDetectorFactory]
 """A failure detector class, such a class with its arguments, or a function that returns either."""
+_BUILT_IN = (WindowedDetector.__call__, ConsecutiveDetector.__call__, PhiAccrualDetector.__call__)
+_MISSING = object()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,10 +60,11 @@ class Options(NodeOptions):
     def __post_init__(self) -> None:
         if not isinstance(self.settings, Settings):
             raise SettingsError(
-                "settings", f"expected a Settings, such as Settings.lan(k=8), got {self.settings!r}"
+                "settings", f"expected a Settings, such as Settings.wan(), got {self.settings!r}"
             )
         if self.health_check is not None:
-            require_callable("health_check", self.health_check, "an async function that takes a member")
+            require_function("health_check", self.health_check, 1, "an async function that takes a member")
+            object.__setattr__(self, "health_check", as_async(self.health_check))
         if self.self_check is not None:
             require_room(self.metadata)
         if self.tls is not None and not hasattr(self.tls, "certificate"):
@@ -122,18 +134,43 @@ def detector_factory(given: AnyFailureDetector) -> FailureDetectorFactory:
 
     Raises :class:`SettingsError` when the result is not a failure detector.
     """
-    made = _call(given)
-    if isinstance(made, FailureDetector):
-        return cast(FailureDetectorFactory, given)
+    factory: object = given
+    made = _call(factory)
     # the library's own classes return a factory when they are called with their arguments, all optional
-    if callable(made) and isinstance(_call(made), FailureDetector):
-        return made
-    raise _not_a_detector(f"{given!r} returned {made!r}, which lacks record() or faulty")
+    if callable(made) and not _has_interface(made):
+        factory, made = made, _call(made)
+    if type(factory).__call__ in _BUILT_IN and (
+        hasattr(type(factory), "record") or hasattr(type(factory), "faulty")
+    ):
+        raise _not_a_detector(
+            f"{factory!r} only holds the parameters of a detector, so its record() or faulty would be ignored"
+        )
+    if not _has_interface(made):
+        raise _not_a_detector(f"{given!r} returned {made!r}, which lacks record() or faulty")
+    record, faulty = cast(FailureDetector, made).record, inspect.getattr_static(made, "faulty", None)
+    require_function("failure_detector", record, 2, "def record(self, answered, now)", plain=True)
+    if isinstance(faulty, cached_property) or callable(faulty) or is_async(getattr(faulty, "fget", None)):
+        raise SettingsError(
+            "failure_detector",
+            f"faulty of {made!r} is a method, async or cached; expected a plain @property, or an attribute",
+        )
+    return cast(FailureDetectorFactory, factory)
+
+
+def _has_interface(made: object) -> bool:
+    """Return whether an object defines both members of a detector. This does not evaluate a property."""
+    for name in ("record", "faulty"):
+        found = inspect.getattr_static(made, name, _MISSING)
+        if found is vars(FailureDetector)[name] or (found is _MISSING and not hasattr(made, name)):
+            return False
+    return True
 
 
 def _call(make: object) -> object:
     if not callable(make):
         raise _not_a_detector(f"{make!r} cannot be called to create a detector for each member")
+    if is_async(make):
+        raise _not_a_detector(f"{make!r} is async, and nothing would await it")
     try:
         return make()
     except SettingsError:

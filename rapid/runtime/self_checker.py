@@ -8,10 +8,12 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import copy_context
+from dataclasses import dataclass
 from functools import partial
 from logging import WARNING
 from typing import TYPE_CHECKING
 
+from rapid.callables import is_async
 from rapid.concurrency.futures import resolve, uncancellable_future
 from rapid.concurrency.tasks import is_own_end
 from rapid.log import log
@@ -20,6 +22,20 @@ from rapid.transport.daemon_thread import on_daemon_thread
 
 if TYPE_CHECKING:
     from rapid.runtime.driver import Driver
+
+FIRST_PATIENCE = 5.0
+LONGEST_PATIENCE = 300.0
+"""Bounds of the seconds for which checks wait for a call that has timed out. The time doubles with each call
+that never ends, so that few threads pile up."""
+
+
+@dataclass(eq=False)
+class _Call:
+    """One call of the function. The home loop sets the last two fields."""
+
+    began: float
+    task: asyncio.Task[str | None] | None = None
+    is_on_thread: bool = False
 
 
 class SelfChecker:
@@ -48,10 +64,11 @@ class SelfChecker:
         self._sickness = Sickness(check)
         self._timer: asyncio.TimerHandle | None = None
         self._began = 0.0
-        self._is_running = self._is_awaited = self._is_stopped = False
-        # only on the home loop
-        self._task: asyncio.Task[str | None] | None = None
-        self._is_on_thread = False
+        self._is_awaited = self._is_stopped = False
+        self._newest: _Call | None = None
+        """The newest call, until it ends."""
+        self._running: dict[_Call, None] = {}
+        self._patience = FIRST_PATIENCE
 
     def begin(self) -> None:
         """Begin a check. Each check schedules the next."""
@@ -63,7 +80,11 @@ class SelfChecker:
             return
         self._timer = self._loop.call_later(self._check.timeout, self._time_out)
         self._is_awaited = True
-        if not self._is_running:
+        # a thread cannot be cancelled, and waiting for it would count one slow call as several failures
+        if (late := self._newest) is None or (late.is_on_thread and not self._sickness.reason):
+            self._launch()
+        elif self._began - late.began >= self._patience:
+            self._patience = min(2 * self._patience, LONGEST_PATIENCE)
             self._launch()
 
     def stop(self) -> None:
@@ -71,27 +92,36 @@ class SelfChecker:
         self._is_stopped, self._is_awaited = True, False
         if self._timer is not None:
             self._timer.cancel()
-        self._call_home(self._cancel)
+        for call in self._running:
+            self._call_home(partial(self._cancel, call))
         resolve(self.has_judged, None)
 
     def _launch(self) -> None:
-        self._is_running = True
-        self._call_home(partial(self._start, self._began))
+        call = self._newest = _Call(self._began)
+        self._running[call] = None
+        self._call_home(partial(self._start, call))
 
     def _call_home(self, function: Callable[[], None]) -> None:
         with suppress(RuntimeError):  # the next check reports a closed loop
             self._home.call_soon_threadsafe(function, context=self._context.copy())
 
-    def _on_end(self, began: float, failure: str | None) -> None:
-        self._is_running = False
-        if self._is_awaited and began == self._began:
+    def _on_end(self, call: _Call, failure: str | None) -> None:
+        del self._running[call]
+        if call is not self._newest:
+            return
+        self._newest, self._patience = None, FIRST_PATIENCE
+        if self._is_awaited and call.began == self._began:
             self._record(failure)
-        elif self._is_awaited:  # the result of a check that has timed out
+        elif self._is_awaited:  # this check has waited for a call that has timed out
             self._launch()
 
     def _time_out(self) -> None:
-        self._call_home(self._cancel)
-        self._record(f"the check did not finish within {self._check.timeout:g} s", timed_out=True)
+        call, failure = self._newest, f"the check did not finish within {self._check.timeout:g} s"
+        assert call is not None, "a check either makes a call or waits for one"
+        self._call_home(partial(self._cancel, call))
+        if call.began != self._began:
+            failure += f", and its call is still running after {self._loop.time() - call.began:.0f} s"
+        self._record(failure, timed_out=True)
 
     def _record(self, failure: str | None, *, timed_out: bool = False) -> None:
         self._is_awaited = False
@@ -105,31 +135,32 @@ class SelfChecker:
             log.report(WARNING, "the member fails its self-check", local=local, reason=reason)
         elif before and not reason:
             log.info("the member passes its self-check again", local=local)
-        # a repeat at once finds a hanging service as soon as a failing one
-        pause = 0.0 if timed_out and not reason else self._began + self._check.interval - self._loop.time()
+        # with this lead, a hanging service is found as soon as a failing one
+        lead = self._check.timeout if timed_out and self._sickness.has_failed_once else 0.0
+        pause = self._began + self._check.interval - lead - self._loop.time()
         self._timer = self._loop.call_later(max(0.0, pause), self.begin)
         self._judged(reason)
         resolve(self.has_judged, None)
 
     # the remaining methods run on the home loop
 
-    def _start(self, began: float) -> None:
+    def _start(self, call: _Call) -> None:
         def report(task: asyncio.Task[str | None]) -> None:
             failure = "the check was interrupted" if task.cancelled() or task.exception() else task.result()
-            self._driver.call(partial(self._on_end, began, failure))
+            self._driver.call(partial(self._on_end, call, failure))
 
-        self._task = self._home.create_task(self._find_failure(), name="rapid self-check")
-        self._task.add_done_callback(report)
+        call.task = self._home.create_task(self._find_failure(call), name="rapid self-check")
+        call.task.add_done_callback(report)
 
-    def _cancel(self) -> None:
-        # a thread cannot be stopped, and waiting for it keeps further threads from piling up
-        if self._task is not None and (self._is_stopped or not self._is_on_thread):
-            self._task.cancel()
+    def _cancel(self, call: _Call) -> None:
+        # the task of a thread goes on, so that its end is known
+        if call.task is not None and (self._is_stopped or not call.is_on_thread):
+            call.task.cancel()
 
-    async def _find_failure(self) -> str | None:
+    async def _find_failure(self, call: _Call) -> str | None:
         task = asyncio.current_task()
         try:
-            answer = await self._call()
+            answer = await self._call(call)
             if inspect.isawaitable(answer):
                 answer = await answer
         except BaseException as error:
@@ -140,15 +171,15 @@ class SelfChecker:
             return None if answer else "the check returned False"
         return f"the check returned {type(answer).__name__}; it must return True or False"
 
-    async def _call(self) -> object:
+    async def _call(self, call: _Call) -> object:
         function = self._check.function
-        if inspect.iscoroutinefunction(function) or self._driver.environment.is_virtual:
+        if is_async(function) or self._driver.environment.is_virtual:
             return function()
-        self._is_on_thread = True
+        call.is_on_thread = True
         try:
             return await on_daemon_thread(partial(copy_context().run, _call_plain, function))
         finally:
-            self._is_on_thread = False
+            call.is_on_thread = False
 
 
 def _call_plain(function: Callable[[], object]) -> object:

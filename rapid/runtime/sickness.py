@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Awaitable, Callable, Mapping
 from math import inf
 
-from rapid.arguments import require_callable, require_whole
+from rapid.arguments import require_whole
+from rapid.callables import require_function
 from rapid.durations import Duration, require_seconds
 from rapid.errors import MetadataError, SettingsError
 from rapid.overlay.member import METADATA_LIMIT, SENDER_KEY, SICK, SICK_KEY
@@ -32,9 +32,11 @@ class SelfCheck:
         function: Takes no arguments, and returns True while the process can do its work. Any other result
             fails, as does an exception, whose text all members see. An async function runs on the event loop
             that has started the member, and a plain one on a thread.
-        interval: Seconds from the start of one check to the start of the next.
-        timeout: Seconds after which a check fails; half the interval by default. An async function is then
-            cancelled. No check begins while another one runs.
+        interval: Seconds from the start of one check to the start of the next. After the first timeout of a
+            healthy member, the next check starts ``timeout`` seconds early.
+        timeout: Seconds after which a call fails; half the interval by default. An async function is then
+            cancelled. A plain one cannot be, so the next check may run beside it on another thread. A sick
+            member first waits 5 s for such a call, and twice as long for each further one, up to 5 minutes.
         failures: How many failures in a row make the member sick.
         passes: How many passes in a row make it healthy again.
 
@@ -51,7 +53,8 @@ class SelfCheck:
         failures: int = 2,
         passes: int = 2,
     ) -> None:
-        _require_no_arguments(function)
+        instead = "a function without arguments that returns True or False; health_check checks other members"
+        require_function("self_check", function, 0, instead)
         require_whole("failures", failures, 1)
         require_whole("passes", passes, 1)
         self.function: CheckFunction = function
@@ -78,6 +81,11 @@ class Sickness:
         """The results in a row that contradict the verdict."""
         self._changed_at = -inf
         self._rest = SHORTEST_REST
+
+    @property
+    def has_failed_once(self) -> bool:
+        """Whether the member is healthy, and only its last check has failed."""
+        return self.reason is None and self._contrary == 1
 
     def record(self, failure: str | None, now: float) -> None:
         """Take the result of a check, which is None for a pass."""
@@ -118,17 +126,3 @@ def _require_positive(field: str, value: Duration) -> float:
     if not 0 < (seconds := require_seconds(field, value)) < inf:
         raise SettingsError(field, f"expected a finite duration above 0, got {value!r}")
     return seconds
-
-
-def _require_no_arguments(function: CheckFunction) -> None:
-    require_callable("self_check", function, "a function without arguments that returns True or False")
-    try:
-        inspect.signature(function).bind()
-    except ValueError:
-        return  # some built-in functions have no signature
-    except TypeError as error:
-        problem = (
-            f"{function!r} must be callable without arguments ({error}); to check other members, use"
-            " health_check"
-        )
-        raise SettingsError("self_check", problem) from None

@@ -11,7 +11,8 @@ from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from rapid.arguments import require_bool, require_callable
+from rapid.arguments import require_bool
+from rapid.callables import require_function
 from rapid.durations import Duration, to_seconds
 from rapid.errors import StateError
 from rapid.log import log
@@ -104,7 +105,7 @@ class schedule:  # noqa: N801 - it reads like a function: async with rapid.sched
         handoff_timeout: Duration = 10.0,
         cancel_tasks: bool = False,
     ) -> None:
-        require_callable("job", job, "an async function that takes a tick and a fencing token")
+        require_function("job", job, 2, "an async function that takes a tick and a fencing token")
         require_bool("at_least_once", at_least_once)
         self._max_lateness = round(read_duration("max_lateness", max_lateness) * SECOND)
         self._cluster = cluster

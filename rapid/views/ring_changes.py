@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Generic
 
-from rapid.arguments import require_callable
+from rapid.callables import require_function
 from rapid.overlay.member import Endpoint
 from rapid.protocol.events import Evicted
 from rapid.views.hashing import HashRing, Key, checked_keys, require_ring
@@ -44,9 +44,12 @@ class RingFollower(Generic[Key]):
     """Turns one member's changes, in order, into ring changes. ``me`` is its endpoint."""
 
     def __init__(self, me: Endpoint, keys: Keys[Key], ring: MakeRing) -> None:
-        require_callable(
-            "ring", ring, "a function that takes a view, such as lambda view: view.ring(replicas=2)"
-        )
+        instead = "a plain function that takes a view, such as lambda view: view.ring(replicas=2)"
+        require_function("ring", ring, 1, instead, plain=True)
+        if callable(keys):
+            require_function(
+                "keys", keys, 0, "a plain function without arguments", plain=True, may_yield=True
+            )
         self._me = me
         self._keys: Callable[[], Iterable[Key]] = (
             keys if callable(keys) else tuple(checked_keys(keys)).__iter__

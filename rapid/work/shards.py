@@ -7,7 +7,8 @@ from dataclasses import replace
 
 from xxhash import xxh3_64_intdigest
 
-from rapid.arguments import require_bool, require_callable, require_whole
+from rapid.arguments import require_bool, require_whole
+from rapid.callables import as_async, require_function
 from rapid.cluster import Cluster
 from rapid.durations import Duration, to_seconds
 from rapid.errors import PlacementError, SettingsError
@@ -19,6 +20,7 @@ from rapid.work.assignment import Assignment, ByRing, fingerprint, sort_items
 from rapid.work.block import Block, read_lease
 from rapid.work.job import SUCCESSOR_GRACE, Job, choose_handoff_timeout
 from rapid.work.placed_changes import Place
+from rapid.work.signatures import require_work
 
 COUNT_LIMIT = 1_000_000
 """The most shards that a number stands for."""
@@ -130,9 +132,9 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
             hung_after=to_seconds("hung_after", hung_after),
             move_when_hung=move_when_hung,
         )
-        require_callable(
-            "ring", ring, "a function that takes a view, such as lambda view: view.ring(role='worker')"
-        )
+        require_work("shard", run=run, handle=handle, drain=drain, save=save, restore=restore)
+        instead = "a plain function that takes a view, such as lambda view: view.ring(role='worker')"
+        require_function("ring", ring, 1, instead, plain=True)
         require_bool("even", even)
         self._sorted: tuple[object, Sequence[Key]] = (None, ())
         """The newest table of a placing function, and its shards in order."""
@@ -144,7 +146,8 @@ class shards(Block[Key]):  # noqa: N801 - it reads like a function: async with r
                         f"a function that places the shards cannot be combined with {field}; give only one"
                         " of them",
                     )
-            super().__init__(cluster, job, names)
+            require_function("names", names, 1, "an async function that takes a view")
+            super().__init__(cluster, job, as_async(names))
             return
         items = sort_items(_list_shards(names))
         self._shards = frozenset(items)

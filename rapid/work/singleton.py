@@ -18,6 +18,7 @@ from rapid.views.view import View
 from rapid.work.assignment import Assignment, Table
 from rapid.work.block import Block, read_lease
 from rapid.work.job import Job, choose_handoff_timeout
+from rapid.work.signatures import require_work
 from rapid.work.thread_calls import ThreadCalls
 
 
@@ -131,6 +132,7 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
     ) -> None:
         if not exclusive and handle is None:
             require_function("run", run, 1, "an async function that takes a fencing token")
+        require_work(run=run, handle=handle, drain=drain, save=save, restore=restore)
         require_where(where)
         require_bool("oldest", oldest)
         self._thread_calls = ThreadCalls()

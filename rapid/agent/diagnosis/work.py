@@ -57,6 +57,8 @@ def find_idle_items(facts: Facts) -> Iterator[Finding]:
                 failing[title(block)].append(report)
     for name, count in unassigned.items():
         remedy = "Start a member that is eligible for them: check the `ring`, `where` or placement."
+        if all(report["sick"] for report in facts.reports if name in map(title, report["work"])):
+            remedy = "All members that run them are sick. Repair the service that they check."
         yield Finding("no_worker", True, f"Items of {name} without a worker: {count}.", remedy, (), [name])
     for name, reports in failing.items():
         text, remedy = (
