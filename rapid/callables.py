@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from rapid.arguments import require_callable
@@ -60,16 +61,16 @@ def as_async(function: Callable[..., Awaitable[Result] | Result]) -> Callable[..
     return function if is_async(function) else _Awaiting(function)  # type: ignore[return-value]  # is_async tells
 
 
+@dataclass(frozen=True, repr=False)
 class _Awaiting(Generic[Result]):
-    def __init__(self, function: Callable[..., Awaitable[Result] | Result]) -> None:
-        self._function = function
+    function: Callable[..., Awaitable[Result] | Result]
 
     async def __call__(self, *arguments: object) -> Result:
-        result = self._function(*arguments)
+        result = self.function(*arguments)
         return await result if inspect.isawaitable(result) else result
 
     def __repr__(self) -> str:
-        return repr(self._function)
+        return repr(self.function)
 
 
 def _is(kind: Callable[[object], bool], function: object) -> bool:

@@ -36,11 +36,11 @@ from rapid.runtime.services.lease import Lease, find_lease
 from rapid.runtime.sickness import CheckFunction, SelfCheck
 from rapid.runtime.subscription import Callback, Subscription
 from rapid.settings import Settings
-from rapid.views.differences import BatchCallback, Call, Differences, MemberCallback
+from rapid.views.differences import Call, Differences
 from rapid.views.hashing import Key, Where
 from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
 from rapid.views.status import MemberState, MemberStatus
-from rapid.views.view import Change, QuorumLost, View
+from rapid.views.view import Change, QuorumLost, View, ViewChange
 
 if TYPE_CHECKING:
     from rapid.runtime.health_checks import HealthCheck
@@ -483,10 +483,10 @@ class Cluster(Lifetime):
     def watch(
         self,
         *,
-        joined: MemberCallback | None = None,
-        removed: MemberCallback | None = None,
-        updated: MemberCallback | None = None,
-        batch: BatchCallback | None = None,
+        joined: Callable[[Member], object] | None = None,
+        removed: Callable[[Member], object] | None = None,
+        updated: Callable[[Member], object] | None = None,
+        batch: Callable[[ViewChange], object] | None = None,
     ) -> Callable[[], None]:
         """Call functions for the members that join, are removed or are updated.
 

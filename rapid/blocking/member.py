@@ -24,11 +24,11 @@ from rapid.runtime.feed import Reader, ViewFilter
 from rapid.runtime.options import AnyFailureDetector
 from rapid.runtime.services.lease import Lease
 from rapid.settings import Settings
-from rapid.views.differences import BatchCallback, Call, Differences, MemberCallback
+from rapid.views.differences import Call, Differences
 from rapid.views.hashing import Key, Where
 from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
 from rapid.views.status import MemberStatus
-from rapid.views.view import Change, View
+from rapid.views.view import Change, View, ViewChange
 
 if TYPE_CHECKING:
     from rapid.runtime.health_checks import HealthCheck
@@ -267,10 +267,10 @@ class Cluster:
     def watch(
         self,
         *,
-        joined: MemberCallback | None = None,
-        removed: MemberCallback | None = None,
-        updated: MemberCallback | None = None,
-        batch: BatchCallback | None = None,
+        joined: Callable[[Member], object] | None = None,
+        removed: Callable[[Member], object] | None = None,
+        updated: Callable[[Member], object] | None = None,
+        batch: Callable[[ViewChange], object] | None = None,
     ) -> Callable[[], None]:
         """As :meth:`rapid.Cluster.watch`, with plain functions. They share one thread of their own."""
         return self._subscribe(Differences(joined, removed, updated, batch, plain=True).list_calls)

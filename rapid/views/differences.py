@@ -12,8 +12,6 @@ from rapid.views.view import Change, View, ViewChange, ViewGap
 
 Call = tuple[Callable[[Any], object], object]
 """A callback and its argument."""
-MemberCallback = Callable[[Member], object]
-BatchCallback = Callable[[ViewChange], object]
 
 
 class Differences:
@@ -24,10 +22,10 @@ class Differences:
 
     def __init__(
         self,
-        joined: MemberCallback | None,
-        removed: MemberCallback | None,
-        updated: MemberCallback | None,
-        batch: BatchCallback | None,
+        joined: Callable[[Member], object] | None,
+        removed: Callable[[Member], object] | None,
+        updated: Callable[[Member], object] | None,
+        batch: Callable[[ViewChange], object] | None,
         *,
         plain: bool = False,
     ) -> None:
