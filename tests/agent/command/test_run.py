@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from rapid import FencingToken
+from rapid import Cluster, FencingToken, Settings
 from rapid.cli import main
 from tests.support.processes import RAPID, is_running, parent_of
 from tests.support.waiting import until
@@ -82,6 +82,15 @@ async def test_each_shard_has_one_command_and_moves_when_its_member_leaves(progr
     assert await second.status() == 0
     assert not alive(second)
     await until(lambda: shards_of(first) == shards, programs.describe)
+
+
+@pytest.mark.failover
+async def test_with_oldest_the_member_announces_its_age(programs):
+    member = run(programs, SERVICE, "--oldest")
+    await until(lambda: started(member), programs.describe)
+    seed = await member.said(r"listening on (\S+)")
+    async with Cluster("127.0.0.1:0", seeds=[seed], settings=Settings.local()) as other:
+        assert str(other.view.leader(oldest=True).endpoint) == seed
 
 
 @pytest.mark.failover
