@@ -58,6 +58,7 @@ nav:
       - testing.md
   - Run:
       - operating.md
+      - timing.md
       - status.md
       - health.md
       - tls.md

@@ -38,16 +38,15 @@ class Placing:
 
     async def __call__(self, token: rapid.FencingToken) -> None:
         """Place all shards anew for each view."""
-        async for change in self._cluster.changes():
-            if isinstance(change, rapid.ViewChange | rapid.ViewGap):
-                try:
-                    plan = await asyncio.to_thread(self._placement.place, token, change.view)
-                except (Infeasible, SolveTimeout, DataError) as problem:
-                    self._say(f"view {change.view.version}: {problem}")
-                    await asyncio.to_thread(self._placement.keep, token, change.view)
-                else:
-                    if plan is not None:
-                        self._say(described(change.view, plan))
+        async for view in self._cluster.views():
+            try:
+                plan = await asyncio.to_thread(self._placement.place, token, view)
+            except (Infeasible, SolveTimeout, DataError) as problem:
+                self._say(f"view {view.version}: {problem}")
+                await asyncio.to_thread(self._placement.keep, token, view)
+            else:
+                if plan is not None:
+                    self._say(described(view, plan))
 
 
 def described(view: rapid.View, plan: Plan) -> str:

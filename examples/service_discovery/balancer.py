@@ -38,15 +38,9 @@ async def follow(cluster: rapid.Cluster, balancer: Balancer) -> None:
 
     Members that fail together are removed in one view, so they cause one reload.
     """
-    async for change in cluster.changes():
-        if isinstance(change, rapid.ViewChange | rapid.ViewGap):
-            balancer.take(
-                [
-                    member.metadata["http"]
-                    for member in change.view.members
-                    if member.metadata.get("role") == "backend" and not member.sick
-                ]
-            )
+    async for view in cluster.views():
+        backends = (one for one in view.members if one.metadata.get("role") == "backend" and not one.sick)
+        balancer.take([member.metadata["http"] for member in backends])
 
 
 async def main(listen: str, http: str, *seeds: str) -> None:

@@ -1,6 +1,7 @@
 """The subscribers of the README, the tutorial and the guide stay correct through an eviction."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -47,10 +48,20 @@ def test_the_first_program_prints_the_view_with_which_it_returns(page):
     VirtualNetwork().run(main)
 
 
-def test_the_recipes_of_the_guide_follow_a_gap():
-    names = ("keep_connections", "keep_proxy_current", "Balancer")
-    keep_connections, keep_proxy_current, balance = (define("docs/membership.md", name) for name in names)
-    connected, reloaded = [], []
+@pytest.mark.parametrize("page", ["README.md", "docs/membership.md"])
+def test_the_recipes_of_the_guide_follow_a_gap(page):
+    keep_connections = define(page, "keep_connections")
+    keep_proxy_current, balance = (
+        define("docs/membership.md", name) for name in ("keep_proxy_current", "Balancer")
+    )
+    pool, connected, reloaded = {}, [], []
+
+    async def connect(member):
+        async def close():
+            connected.remove(member.endpoint)
+
+        connected.append(member.endpoint)
+        return SimpleNamespace(close=close)
 
     async def reload(view):
         await asyncio.sleep(2)
@@ -60,12 +71,12 @@ def test_the_recipes_of_the_guide_follow_a_gap():
         voters = [await network.add(metadata={"url": url}) for url in "abc"]
         client = await network.add(votes=False)
         balancer = balance(client)
-        network.spawn(client, keep_connections(client, connected.append, connected.remove))
+        keep_connections(client, pool, connect)
         network.spawn(client, keep_proxy_current(client, reload))
         assert sorted(balancer.pick() for _ in range(3)) == ["a", "b", "c"]
         await miss_a_crash(network, voters, client)
         assert sorted(balancer.pick() for _ in range(4)) == ["a", "a", "c", "c"]
-        assert sorted(connected) == sorted(voters[0].view.endpoints)
+        assert sorted(connected) == sorted(pool) == [voters[0].endpoint, voters[2].endpoint]
         assert reloaded[-1] == voters[0].view
 
     VirtualNetwork().run(main)

@@ -101,9 +101,9 @@ async def test_the_tutorials_program_prints_the_views_that_the_page_shows(tmp_pa
         assert second.printed == views[1:]
 
 
-def test_the_tutorials_program_has_eleven_lines() -> None:
+def test_the_tutorials_program_has_ten_lines() -> None:
     (program,) = python(PAGE)
     lines = [line for line in program.code.splitlines() if line.strip()]
-    assert len(lines) == 11
-    assert "eleven lines" in PAGE.read_text(encoding="utf-8")
+    assert len(lines) == 10
+    assert "ten lines" in PAGE.read_text(encoding="utf-8")
     assert not [block for block in blocks(PAGE) if block.language == ""]
