@@ -11,6 +11,7 @@ from functools import update_wrapper
 from typing import Annotated, Any, Self, TypeVar, cast
 
 from rapid import deprecated
+from rapid.callables import require_function
 from rapid.cluster import Cluster
 from rapid.errors import MissingExtraError, StateError
 from rapid.integrations import health
@@ -45,6 +46,7 @@ def lifespan(make: Callable[[], Cluster]) -> Callable[[Any], AbstractAsyncContex
         make: Returns the :class:`rapid.Cluster`, which must not be started. It is called in the serving
             process, once for each start of the application.
     """
+    require_function("make", make, 0, "a plain function that returns a Cluster", plain=True)
 
     @asynccontextmanager
     async def live(app: Any) -> AsyncIterator[dict[str, Cluster]]:

@@ -11,7 +11,7 @@ from functools import cached_property
 from types import MappingProxyType, TracebackType
 from typing import Any, Self
 
-from rapid.arguments import require_callable
+from rapid.callables import require_function
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
@@ -178,7 +178,7 @@ class FollowingChannel(_ChannelMethods):
         if not grace >= 0:
             raise SettingsError("grace", f"must be at least 0, got {grace} s")
         if where is not None:
-            require_callable("where", where, "a function that takes a member")
+            require_function("where", where, 1, "a function that takes a member")
             if inspect.iscoroutinefunction(where):
                 raise SettingsError("where", f"{where!r} is async; give a plain function that takes a member")
         self._where = where

@@ -12,7 +12,8 @@ from typing import Any, TypedDict, Unpack
 from urllib.parse import quote, unquote
 
 import rapid
-from rapid.arguments import require_bool, require_callable, require_whole
+from rapid.arguments import require_bool, require_whole
+from rapid.callables import require_function
 from rapid.durations import Duration, require_seconds
 from rapid.errors import (
     HandlerError,
@@ -174,12 +175,12 @@ class ShardMiddleware:
         self._app = app
         require_bool("legacy_keys", legacy_keys)
         self._key = path_key(key, self._find_routes, legacy=legacy_keys) if isinstance(key, str) else key
-        require_callable(
-            "key", self._key, "a path such as '/tenants/{tenant}', or a function that takes the ASGI scope"
+        require_function(
+            "key", self._key, 1, "a path such as '/tenants/{tenant}', or a function that takes the ASGI scope"
         )
         self._is_stream = stream
         if stream is not None:
-            require_callable("stream", stream, "a function that takes the ASGI scope")
+            require_function("stream", stream, 1, "a function that takes the ASGI scope")
         for field, function in (("key", key), ("stream", stream)):
             if inspect.iscoroutinefunction(function):
                 raise SettingsError(
