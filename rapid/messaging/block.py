@@ -34,6 +34,7 @@ from rapid.runtime.services import services_of
 from rapid.runtime.services.loop_watch import LoopWatch
 from rapid.views.view import Evicted, QuorumLost, ViewChange, ViewGap
 from rapid.work.calls import check_bytes
+from rapid.work.isolation import isolate
 
 if TYPE_CHECKING:
     from rapid import Changes
@@ -357,8 +358,9 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         assert self._handle is not None, "only a block with a handler takes calls"
         self._calls[task] = None
         try:
-            result = self._handle(sender, request[len(_ANY_PROCESS) :])
-            response = await result if inspect.isawaitable(result) else result
+            with isolate():
+                result = self._handle(sender, request[len(_ANY_PROCESS) :])
+                response = await result if inspect.isawaitable(result) else result
             return _RESULT + (b"" if response is None else check_bytes("the response", response))
         except Exception as error:
             self._report_failure("calls_failed", error)
@@ -385,9 +387,10 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
     async def _run(self, function: Callable[..., object], *arguments: object) -> bool:
         """Call a function of the application, and return whether it has succeeded."""
         try:
-            result = function(*arguments)
-            if result is not None and inspect.isawaitable(result):
-                await result
+            with isolate():
+                result = function(*arguments)
+                if result is not None and inspect.isawaitable(result):
+                    await result
         except (Exception, asyncio.CancelledError) as error:
             # a handler that awaits a cancelled task must not end the deliveries
             if (task := asyncio.current_task()) is not None and task.cancelling():

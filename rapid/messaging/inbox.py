@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Container, Coroutine
+from contextvars import Context, copy_context
 from typing import Any
 
 from rapid.messaging.backlog import OVERHEAD
@@ -139,15 +140,29 @@ class Inbox:
             stream.task = self._spawn(self._drain(stream))
 
     async def _drain(self, stream: Stream) -> None:
-        delivered = 0
+        """Deliver a queue. No handler sees the context variables that an earlier one has set."""
+        delivered, context, is_clean = 0, copy_context(), True
         while stream.queue:
-            item = stream.queue.popleft()
-            if isinstance(item, str):
-                await self._report(stream.sender, item)
-                continue
-            stream.size -= len(item) + OVERHEAD
-            self._size -= len(item) + OVERHEAD
-            await self._deliver(stream.sender, item)
+            if is_clean:  # a task for each message would cost more than most handlers
+                await self._deliver_next(stream)
+                is_clean = _is_unchanged(context)
+            else:
+                await self._spawn(self._deliver_next(stream))
             delivered += 1
             if delivered % DELIVERIES_PER_TURN == 0:
                 await asyncio.sleep(0)
+
+    async def _deliver_next(self, stream: Stream) -> None:
+        item = stream.queue.popleft()
+        if isinstance(item, str):
+            await self._report(stream.sender, item)
+            return
+        stream.size -= len(item) + OVERHEAD
+        self._size -= len(item) + OVERHEAD
+        await self._deliver(stream.sender, item)
+
+
+def _is_unchanged(before: Context) -> bool:
+    """Return whether the present context has the very values of an earlier copy."""
+    now = copy_context()
+    return len(now) == len(before) and all(now.get(key, now) is value for key, value in before.items())

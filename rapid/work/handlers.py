@@ -10,6 +10,7 @@ from rapid.errors import LeaseLost
 from rapid.runtime.services.clock import clock
 from rapid.views.hashing import Key
 from rapid.work.calls import HOLD, NOT_READY, RAISED, RESULT, Request, call_service, check_bytes
+from rapid.work.isolation import isolate
 from rapid.work.origin import Origin
 
 if TYPE_CHECKING:
@@ -63,7 +64,9 @@ class Handlers(Generic[Key]):
             await block.ready.until(is_decided, clock() + min(HOLD, request.hold))
             if (term := self._find_term(request)) is None:
                 return NOT_READY
-        return await self._run_handler(term, request.payload, request.origin or Origin(block.token.version))
+        origin = request.origin or Origin(block.token.version)
+        with isolate():
+            return await self._run_handler(term, request.payload, origin)
 
     def _find_term(self, request: Request) -> Term[Key] | None:
         """Return the term that serves a request now, if any."""

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import AsyncExitStack
+from contextvars import ContextVar
 
 import pytest
 
@@ -308,3 +309,23 @@ def test_a_damaged_batch_is_refused():
     for damaged in [*(data[:end] for end in range(len(data))), data + b"x"]:
         with pytest.raises(rapid.WireError):
             Batch.decode(damaged)
+
+
+@virtual
+async def test_no_handler_sees_the_context_variables_of_another(network):
+    a, b = await network.start(2)
+    user, seen = ContextVar("user", default=None), []
+
+    async def handle(sender, payload):
+        seen.append((payload, user.get()))
+        if payload != b"0":
+            user.set(payload)
+        await asyncio.sleep(0.01)
+
+    async with rapid.messages(b, "topic", handle), rapid.messages(a, "topic") as peers:
+        for payload in numbers(4):
+            peers.publish(payload)
+        await network.until(lambda: len(seen) == 4)
+        for payload in numbers(2, start=4):
+            await peers.call(b.me, payload)
+    assert seen == [(payload, None) for payload in numbers(6)]
