@@ -24,6 +24,7 @@ from rapid.errors import (
     StateError,
     WireError,
 )
+from rapid.integrations.asgi.failures import report
 from rapid.integrations.asgi.identity import claim, find_marks
 from rapid.integrations.asgi.keys import path_key, route_path
 from rapid.integrations.asgi.lifespan import OwnLifespan, lacks_lifespan
@@ -42,7 +43,6 @@ from rapid.integrations.asgi.messages import (
     header,
     read_body,
     replay_response,
-    report,
     respond,
 )
 from rapid.integrations.asgi.owner import (
@@ -53,9 +53,10 @@ from rapid.integrations.asgi.owner import (
     WATCH_DELAY,
     Owner,
     Waiting,
-    has_moved,
+    check_end,
 )
 from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Client, download, relay
+from rapid.integrations.asgi.tracing import Trace, find_route
 from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
 from rapid.log import log
 from rapid.overlay.member import LEVEL_0_3
@@ -125,6 +126,7 @@ class ShardMiddleware:
     shard moves or its owner fails, and a WebSocket is then closed with code 1012.
 
     The application on the owner sees its client's disconnect, and its exceptions reach its own handlers.
+    Sentry and OpenTelemetry get each exception once, and their traces continue on the owner.
 
     Args:
         app: The ASGI application.
@@ -228,6 +230,13 @@ class ShardMiddleware:
         else:
             await self._forward(self._block.shard_of(key), scope, receive, send, self._timeout)
 
+    def _find_trace(self, scope: Scope) -> Trace:
+        """Return the trace of the present request, and name it by its route."""
+        trace = Trace()
+        if trace.needs_route(scope) and (route := find_route(self._find_routes(), scope)):
+            trace.name(scope, route)
+        return trace
+
     def _marks_stream(self, scope: Scope) -> bool:
         return self._is_stream is not None and self._is_stream(scope)
 
@@ -307,10 +316,11 @@ class ShardMiddleware:
         if len(body) > self._body_limit:
             await respond(scope, send, 413, f"The body is larger than {self._body_limit} bytes.")
             return
+        trace = self._find_trace(scope)
         # the owner watches this tunnel if its application asks whether the client is still there
         tunnel = self._tunnels.open(environment().random.getrandbits(64))
         client = Client(scope, receive, send, self._body_limit)
-        waiting = self._owner.waiting[tunnel.id] = Waiting(client.send)
+        waiting = self._owner.waiting[tunnel.id] = Waiting(client.send, trace)
         tunnel.on_end = waiting.gone.set
         watching: list[asyncio.Task[None]] = []
 
@@ -321,7 +331,9 @@ class ShardMiddleware:
         loop = asyncio.get_running_loop()
         timer = loop.call_later(WATCH_DELAY, lambda: watching.append(loop.create_task(watch())))
         me, events = str(self._cluster.endpoint), self._accepts_events(scope)
-        request = encode_request(scope, body, tunnel=tunnel.id, sender=me, streams=True, events=events)
+        request = encode_request(
+            scope, body, tunnel=tunnel.id, sender=me, streams=True, events=events, **trace.forwarding
+        )
         try:
             try:
                 response = await self._block.call(shard, request, timeout=seconds)
@@ -341,16 +353,18 @@ class ShardMiddleware:
         except OutcomeUnknown:
             self._warn_of_events(scope)
             await respond(scope, send, 504, "The request may have been executed.", UNKNOWN)
-        except HandlerError as error:  # the owner runs 0.2.0, or its error handler has failed
-            report(error)
+        except HandlerError as error:  # the owner runs an older release
+            report(error, scope)
             await respond(scope, send, 500, "Internal Server Error")
         else:
-            if waiting.error is not None:
-                scope.update(waiting.scope)
-                raise waiting.error
-            await self._replay(response, scope, send)
+            await self._replay(response, waiting, scope, send)
+        if waiting.error is not None:
+            scope.update(waiting.scope)
+            raise waiting.error
 
-    async def _replay(self, response: bytes, scope: Scope, send: Send) -> None:
+    async def _replay(self, response: bytes, waiting: Waiting, scope: Scope, send: Send) -> None:
+        if waiting.error is not None and not response:
+            return  # the layers around this middleware answer the exception
         try:
             await replay_response(response, send)
         except WireError:
@@ -365,7 +379,7 @@ class ShardMiddleware:
                 await asyncio.wait([task])
             finally:
                 task.cancel()
-            await client.finish(MOVED if has_moved(task) else DONE)
+            await client.finish(check_end(task))
             return
         if owner := next(
             (one for one in self._cluster.view.members if str(one.endpoint).encode() == at), None
@@ -379,7 +393,7 @@ class ShardMiddleware:
         """Serve a WebSocket or a stream here, forward it or redirect it, once its shard has an owner."""
         client, loop = Client(scope, receive, send, self._body_limit), asyncio.get_running_loop()
         deadline, pause = loop.time() + self._timeout, _FIRST_PAUSE
-        is_ordinary = self._accepts_events(scope)
+        is_ordinary, trace = self._accepts_events(scope), self._find_trace(scope)
         while (left := deadline - loop.time()) > 0:
             owner = self._block.owner(shard)
             is_elsewhere = owner is not None and owner.node_id != self._cluster.node_id
@@ -387,14 +401,14 @@ class ShardMiddleware:
                 await self._forward(shard, scope, receive, send, left)
                 return
             if not is_ordinary and self._owner.serves(shard):
-                await self._serve_here(shard, client)
+                await self._serve_here(shard, client, trace)
                 return
             if is_elsewhere:
                 if (location := self._location(owner, scope)) is not None:
                     await respond(scope, send, 307, "", [(b"location", location)])
                     return
                 try:
-                    answer = await self._serve_there(shard, client, owner, left)
+                    answer = await self._serve_there(shard, client, trace, owner, left)
                     if answer == ORDINARY:
                         await self._forward(shard, scope, receive, send, max(deadline - loop.time(), pause))
                     if answer != FULL:
@@ -409,19 +423,21 @@ class ShardMiddleware:
             pause = min(2 * pause, _LONGEST_PAUSE)
         await respond(scope, send, 503, "The request was not executed; retry it.", NOT_EXECUTED)
 
-    async def _serve_here(self, shard: Any, client: Client) -> None:
+    async def _serve_here(self, shard: Any, client: Client, trace: Trace) -> None:
         try:
-            was_cancelled = await self._owner.connect(shard, client.scope, client.receive, client.send)
+            how = await self._owner.connect(shard, client.scope, client.receive, client.send, trace)
         except Exception:
             if client.scope["type"] == "websocket":  # each server would end it in a way of its own
                 with suppress(OSError, RuntimeError):  # the client may be gone
                     await client.finish(FAILED)
             if not client.is_too_large:  # otherwise it has failed at the disconnect that it was given
                 raise
-            was_cancelled = False
-        await client.finish(MOVED if was_cancelled else DONE)
+            how = DONE
+        await client.finish(how)
 
-    async def _serve_there(self, shard: Any, client: Client, owner: rapid.Member, seconds: float) -> bytes:
+    async def _serve_there(
+        self, shard: Any, client: Client, trace: Trace, owner: rapid.Member, seconds: float
+    ) -> bytes:
         """Relay a connection to the owner, or return its answer ``FULL`` or ``ORDINARY``.
 
         An owner of 0.3.0 never answers ``ORDINARY``: there, only this path can carry events.
@@ -430,7 +446,9 @@ class ShardMiddleware:
         """
         tunnel = self._tunnels.open(environment().random.getrandbits(64), owner)
         events = self._accepts_events(client.scope)
-        request = encode_request(client.scope, b"", tunnel=tunnel.id, shard=repr(shard), events=events)
+        request = encode_request(
+            client.scope, b"", tunnel=tunnel.id, shard=repr(shard), events=events, **trace.forwarding
+        )
 
         async def ask() -> bytes | Exception:
             try:

@@ -6,12 +6,10 @@ A payload is one line of JSON, followed by the body. Bytes in the JSON are decod
 from __future__ import annotations
 
 import json
-import logging
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any
 
 from rapid.errors import WireError
-from rapid.log import log
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
@@ -29,7 +27,7 @@ STREAM = b"stream "
 """In place of a response, before the owner's address: the response follows in the request's tunnel."""
 _PLAIN = ("type", "http_version", "method", "scheme", "path", "root_path", "client", "server", "subprotocols")
 _BINARY = ("raw_path", "query_string")
-_FORWARDING = {"tunnel": int, "sender": str, "shard": str}
+_FORWARDING = {"tunnel": int, "sender": str, "shard": str, "route": str, "trace": dict}
 
 
 def header(message: Message, name: bytes) -> bytes:
@@ -79,6 +77,9 @@ def decode_request(payload: bytes) -> tuple[Scope, bytes]:
         raise WireError("call")
     if forwarding and not 0 <= forwarding.get("tunnel", -1) < 1 << 64:
         raise WireError("call")
+    for headers in forwarding.get("trace", {}).values():
+        if not (isinstance(headers, dict) and all(isinstance(text, str) for text in headers.values())):
+            raise WireError("call")
     return {"type": "http", **scope, "asgi": {"version": "3.0", "spec_version": "2.3"}}, body
 
 
@@ -110,11 +111,6 @@ def decode_message(payload: bytes) -> Message:
 
 def encode_response(status: int, headers: Headers, body: bytes) -> bytes:
     return _encode({"status": status}, headers, body)
-
-
-def report(error: BaseException) -> None:
-    """Log an exception of the application that no server will see."""
-    log.report(logging.ERROR, "a forwarded request failed", exc_info=error)
 
 
 async def replay_response(payload: bytes, send: Send) -> None:

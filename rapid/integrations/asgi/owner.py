@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import copy
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from typing import Any
 
 import rapid
 from rapid.errors import LeaseLost, NotExecuted, WireError
+from rapid.integrations.asgi.failures import report, serve_forwarded
 from rapid.integrations.asgi.messages import (
     STREAM,
     UNKNOWN,
@@ -21,11 +21,10 @@ from rapid.integrations.asgi.messages import (
     Send,
     decode_request,
     encode_response,
-    report,
-    respond,
 )
-from rapid.integrations.asgi.responses import record_response
+from rapid.integrations.asgi.responses import Recorder
 from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Remote
+from rapid.integrations.asgi.tracing import Trace
 from rapid.integrations.asgi.tunnels import Tunnel, Tunnels
 from rapid.runtime.services import services_of
 from rapid.work.guard import create_guarded_task
@@ -41,19 +40,32 @@ FULL = b"full"
 ORDINARY = b"ordinary"
 """The answer to a request that only accepts events: send it as a call, and its response will decide."""
 
+_Task = asyncio.Task[Exception | None]
+"""Returns the application's exception: Sentry reports one that ends a task, but without its user."""
+
 
 @dataclass
 class Waiting:
     """An ordinary request of this member's own server, in case that this member turns out to own it."""
 
     send: Send
+    trace: Trace
     gone: asyncio.Event = field(default_factory=asyncio.Event)
     error: Exception | None = None
+    """The application's exception, which the server's task raises as that of any request."""
     scope: Scope = field(default_factory=dict)
     stream: asyncio.Task[Any] | None = None
     """The application's task, once its response has become a stream."""
     is_answered: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the call has returned. Until then its timeout may still answer the client."""
+
+    def fail(self, error: Exception, scope: Scope) -> None:
+        """Pass an exception to the server's task, or report it if that has given up."""
+        if self.is_answered.is_set():
+            self.trace.record(error)
+            report(error, scope)
+        else:
+            self.error, self.scope = error, scope
 
     async def send_streamed(self, message: Message) -> None:
         await self.is_answered.wait()
@@ -93,27 +105,27 @@ class _Caller:
         self.is_streaming = False
         self._cluster = cluster
         self._tunnels = tunnels
-        self._forwarding = forwarding
+        self.forwarding = forwarding
         self._loop = asyncio.get_running_loop()
         self._timers = [self._loop.call_later(timeout, self.gone.set)]
 
     def takes_stream(self, has_events: bool) -> bool:
         """Return whether the caller can pass a stream on. Members of 0.3.0 cannot."""
-        return "sender" in self._forwarding and bool(
-            self._forwarding.get("events" if has_events else "streams")
+        return "sender" in self.forwarding and bool(
+            self.forwarding.get("events" if has_events else "streams")
         )
 
     def watch(self) -> None:
         """Have a disconnect of the client reported here."""
-        if "sender" in self._forwarding and self.local is None and len(self._timers) == 1:
+        if "sender" in self.forwarding and self.local is None and len(self._timers) == 1:
             self._timers.append(self._loop.call_later(WATCH_DELAY, self.open_tunnel))
 
     def open_tunnel(self) -> Tunnel | None:
         if self.tunnel is None and not self.gone.is_set():
-            if (sender := self._cluster.view.member(self._forwarding["sender"])) is None:
+            if (sender := self._cluster.view.member(self.forwarding["sender"])) is None:
                 self.gone.set()
             else:
-                self.tunnel = self._tunnels.open(self._forwarding["tunnel"], sender)
+                self.tunnel = self._tunnels.open(self.forwarding["tunnel"], sender)
                 self.tunnel.on_end = self.gone.set
                 self.tunnel.post(b"")
         return self.tunnel
@@ -179,15 +191,6 @@ class Owner:
         caller = _Caller(self._cluster, self._tunnels, forwarding, local, self._timeout)
         try:
             return await self._run_request(shard, scope, body, caller)
-        except LeaseLost:
-            raise  # the caller learns that the outcome is unknown
-        except Exception as error:
-            self._services.count("calls_failed")
-            if local is not None and forwarding["tunnel"] in self.waiting:
-                local.error, local.scope = error, scope
-                return b""
-            answer = self._answer_error(error)
-            return await record_response(answer, scope, b"", self._body_limit, asyncio.Event(), caller.watch)
         finally:
             caller.stop_timers()
             if caller.tunnel is not None and not caller.is_streaming:
@@ -208,21 +211,46 @@ class Owner:
             early.set_result(STREAM + str(self._cluster.endpoint).encode())
             return stream
 
-        async def run() -> bytes:
+        async def run() -> Exception | None:
             own.append(asyncio.current_task())  # an eager task runs before its creation has returned
-            return await record_response(
-                self._app, scope, body, self._body_limit, caller.gone, caller.watch, begin
-            )
+            return await self._record(scope, response, caller)
 
         own: list[Any] = []
+        response = Recorder(body, self._body_limit, caller.gone, caller.watch, begin)
         task = create_guarded_task(run())
         try:
             await asyncio.wait([task, early], return_when=asyncio.FIRST_COMPLETED)
-            return early.result() if early.done() else task.result()
+            if early.done():
+                return early.result()
+            if (error := task.result()) is not None:
+                if isinstance(error, LeaseLost) and not response.is_complete:
+                    raise error  # the caller learns that the outcome is unknown
+                if caller.local is not None:
+                    caller.local.fail(error, scope)
+                    return response.encode() if response.is_complete else b""
+            return response.encode()
         finally:
             if not (caller.is_streaming or task.done()):
                 task.cancel()
                 await asyncio.wait([task])
+
+    async def _record(self, scope: Scope, response: Recorder, caller: _Caller) -> Exception | None:
+        """Run the application, and return its exception, unless that only says that the client has gone."""
+
+        async def run(scope: Scope, receive: Receive, send: Send) -> None:
+            try:
+                await self._app(scope, receive, send)
+                response.require_end()
+            except Exception as error:
+                if isinstance(error, ConnectionResetError) and response.is_routine(error):
+                    return
+                if response.can_answer and not isinstance(error, LeaseLost):
+                    self._services.count("calls_failed")
+                raise
+
+        if caller.local is None:
+            return await serve_forwarded(run, scope, response, caller.forwarding)
+        return await _serve_local(run, scope, response.receive, response.send, caller.local.trace)
 
     def _begin_stream(
         self, shard: Any, scope: Scope, caller: _Caller, task: asyncio.Task[Any]
@@ -243,11 +271,7 @@ class Owner:
 
         def end(task: asyncio.Task[Any]) -> None:
             self._forwarded -= 1
-            try:
-                tunnel.close(MOVED if has_moved(task) else DONE)
-            except Exception as error:
-                report(error)
-                tunnel.close(FAILED)
+            tunnel.close(MOVED if has_moved(task) else DONE if task.result() is None else FAILED)
 
         self._forwarded += 1
         task.add_done_callback(end)
@@ -273,81 +297,72 @@ class Owner:
             return FULL
         self._forwarded += 1
         scope["state"] = self._lifespan["state"]
-        self._tunnels.spawn(
-            self._serve_remote(shard, scope, self._tunnels.open(forwarding["tunnel"], sender))
-        )
+        tunnel = self._tunnels.open(forwarding["tunnel"], sender)
+        self._tunnels.spawn(self._serve_remote(shard, scope, tunnel, forwarding))
         return b""
 
-    async def connect(self, shard: Any, scope: Scope, receive: Receive, send: Send) -> bool:
-        """Run a WebSocket or a stream, and return whether it was cancelled because its shard has ended."""
+    async def connect(self, shard: Any, scope: Scope, receive: Receive, send: Send, trace: Trace) -> bytes:
+        """Run a WebSocket or a stream of this member's server, and return how it has ended, or raise."""
+        task = await self._run_connection(
+            shard, scope, lambda: _serve_local(self._app, scope, receive, send, trace)
+        )
+        return MOVED if task is None else check_end(task)
+
+    async def _serve_remote(self, shard: Any, scope: Scope, tunnel: Tunnel, forwarding: Scope) -> None:
+        client, how = Remote(scope, tunnel), MOVED
+        try:
+            task = await self._run_connection(
+                shard, scope, lambda: serve_forwarded(self._app, scope, client, forwarding)
+            )
+            if task is not None and not has_moved(task):
+                how = DONE if task.result() is None or client.has_answered else FAILED
+        finally:
+            self._forwarded -= 1
+            tunnel.close(how)
+
+    async def _run_connection(
+        self, shard: Any, scope: Scope, serve: Callable[[], Coroutine[Any, Any, Exception | None]]
+    ) -> _Task | None:
+        """Run a connection under its shard's lease, and return its ended task; or None without the shard."""
         if repr(shard) not in self._terms:
-            return True
+            return None
         _, term = self._terms[repr(shard)]
         self._complete(scope, scope["state"], shard, term.token)
-
-        async def serve() -> None:
-            await self._app(scope, receive, send)
-
         task = term.context.copy().run(create_guarded_task, serve())
         term.add(task)
         try:
             await asyncio.wait([task])
         finally:
             task.cancel()
-        return has_moved(task)
-
-    async def _serve_remote(self, shard: Any, scope: Scope, tunnel: Tunnel) -> None:
-        client, how = Remote(scope, tunnel), MOVED
-        try:
-            how = MOVED if await self.connect(shard, scope, client.receive, client.send) else DONE
-        except Exception as error:
-            how = FAILED
-            if scope["type"] == "http" and not client.has_sent:
-                await self._answer_error(error)(scope, client.receive, client.send)
-                how = DONE
-            elif not isinstance(error, ConnectionResetError):
-                report(error)
-        finally:
-            self._forwarded -= 1
-            tunnel.close(how)
+        return task
 
     def _complete(self, scope: Scope, state: Scope, shard: Any, token: rapid.FencingToken) -> None:
         scope["state"] = {**state, "shard": shard, "fencing_token": token}
         if "app" in self._lifespan:
             scope.setdefault("app", self._lifespan["app"])
 
-    def _answer_error(self, error: Exception) -> Application:
-        """Return an application that logs an exception, and answers as this member's server would.
 
-        Starlette's handler for unexpected errors is outside of all middleware, where no forwarded request
-        passes. So a copy of it gets the exception.
-        """
-
-        async def fail(scope: Scope, receive: Receive, send: Send) -> None:
-            raise error
-
-        async def answer(scope: Scope, receive: Receive, send: Send) -> None:
-            report(error)
-            layer = getattr(self._lifespan.get("app"), "middleware_stack", None)
-            while layer is not None and type(layer).__name__ != "ServerErrorMiddleware":
-                layer = getattr(layer, "app", None)
-            if layer is None:
-                await respond(scope, send, 500, "Internal Server Error")
-                return
-            handler = copy.copy(layer)
-            handler.app = fail
-            try:
-                await handler(scope, receive, send)
-            except Exception as raised:
-                if raised is not error:  # it passes the exception on after its response
-                    raise
-
-        return answer
+async def _serve_local(
+    app: Application, scope: Scope, receive: Receive, send: Send, trace: Trace
+) -> Exception | None:
+    """Run a request of this member's own server in its trace, and return its exception."""
+    with trace.resume():
+        try:
+            await app(scope, receive, send)
+        except Exception as error:
+            return error
+    return None
 
 
-def has_moved(task: asyncio.Task[Any]) -> bool:
-    """Return whether a connection's task has ended with its shard. Raises the application's exception."""
-    if task.cancelled() or isinstance(task.exception(), LeaseLost):
-        return True
-    task.result()
-    return False
+def has_moved(task: _Task) -> bool:
+    """Return whether a connection's task has ended with its shard."""
+    return task.cancelled() or isinstance(task.result(), LeaseLost)
+
+
+def check_end(task: _Task) -> bytes:
+    """Return ``MOVED`` or ``DONE`` for a connection's task, or raise the application's exception."""
+    if has_moved(task):
+        return MOVED
+    if (error := task.result()) is not None:
+        raise error
+    return DONE

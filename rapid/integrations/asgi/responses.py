@@ -8,13 +8,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from rapid.errors import StateError
+from rapid.errors import LeaseLost, StateError
 from rapid.integrations.asgi.messages import (
     EVENT_STREAM,
     UNKNOWN,
-    Application,
     Message,
-    Scope,
     Send,
     encode_response,
     header,
@@ -24,8 +22,12 @@ BeginStream = Callable[[bool], Awaitable[Send | None]]
 """Takes whether the response has events. Returns where a stream goes, or None when it may not be one."""
 
 
-class _Recorder:
-    """The ``receive`` and ``send`` of an ordinary request."""
+class Recorder:
+    """The ``receive`` and ``send`` of an ordinary request.
+
+    ``gone`` is set once nobody waits for the response. ``watch`` is called whenever the application waits for
+    that.
+    """
 
     def __init__(
         self,
@@ -33,7 +35,7 @@ class _Recorder:
         limit: int,
         gone: asyncio.Event,
         watch: Callable[[], None],
-        begin: BeginStream | None,
+        begin: BeginStream,
     ) -> None:
         self.start: Message = {}
         self.body = bytearray()
@@ -57,11 +59,31 @@ class _Recorder:
         if self.stream is not None:
             await self.stream(message)
         elif message["type"] == "http.response.start":
-            self.start.update(message, headers=list(message.get("headers", ())))
+            self.start = {**message, "headers": list(message.get("headers", ()))}
+            self.body.clear()  # the answer to an exception replaces an unfinished response
             if self._has_events:
                 await self._try_stream()
         elif message["type"] == "http.response.body":
             await self._add(message.get("body", b""), has_more=message.get("more_body", False))
+
+    @property
+    def can_answer(self) -> bool:
+        return self.stream is None and not self.is_complete
+
+    def is_routine(self, error: Exception) -> bool:
+        is_disconnect = self._gone.is_set() and isinstance(error, ConnectionResetError)
+        return not self.is_complete and (is_disconnect or isinstance(error, LeaseLost))
+
+    def require_end(self) -> None:
+        """Raise :class:`StateError` if a client still waits for the end of a buffered response."""
+        if self.can_answer and not self._gone.is_set():
+            raise StateError("the application returned without finishing its response")
+
+    def encode(self) -> bytes:
+        """Return the response, once the application has ended."""
+        if self.is_complete:
+            return encode_response(self.start["status"], self.start["headers"], bytes(self.body))
+        return encode_response(504, UNKNOWN, b"The request may have been executed.")
 
     @property
     def _has_events(self) -> bool:
@@ -84,7 +106,7 @@ class _Recorder:
 
     async def _try_stream(self) -> bool:
         """Pass the response so far on as a stream, unless it has a fixed length. Return whether it is one."""
-        if self._begin is None or header(self.start, b"content-length"):
+        if header(self.start, b"content-length"):
             return False
         self.stream = await self._begin(self._has_events)
         if self.stream is None:
@@ -94,35 +116,3 @@ class _Recorder:
             self.body.clear()
             await self.stream({"type": "http.response.body", "body": body, "more_body": True})
         return True
-
-
-async def record_response(
-    app: Application,
-    scope: Scope,
-    body: bytes,
-    limit: int,
-    gone: asyncio.Event,
-    watch: Callable[[], None],
-    begin: BeginStream | None = None,
-) -> bytes:
-    """Run an application and return its whole response, or nothing when that has become a stream.
-
-    ``gone`` is set once nobody waits for it. ``watch`` is called whenever the application waits for that.
-    """
-    response = _Recorder(body, limit, gone, watch, begin)
-    try:
-        await app(scope, response.receive, response.send)
-    except Exception as error:
-        if response.is_complete:
-            asyncio.get_running_loop().call_exception_handler(
-                {"message": "Exception in ASGI application after its response", "exception": error}
-            )
-        elif not (gone.is_set() and isinstance(error, ConnectionResetError)):
-            raise
-    if response.stream is not None:
-        return b""
-    if response.is_complete:
-        return encode_response(response.start["status"], response.start["headers"], bytes(response.body))
-    if gone.is_set():
-        return encode_response(504, UNKNOWN, b"The request may have been executed.")
-    raise StateError("the application returned without finishing its response")

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from rapid.errors import WireError
+from rapid.errors import LeaseLost, WireError
 from rapid.integrations.asgi.messages import (
     DENIAL,
     EVENT_STREAM,
@@ -148,11 +148,24 @@ class Remote:
     """The ``receive`` and ``send`` of an application whose client is connected to another member."""
 
     def __init__(self, scope: Scope, tunnel: Tunnel) -> None:
-        self.has_sent = False
+        self._has_sent = self._has_answered = False
         self._tunnel = tunnel
         self._is_websocket = scope["type"] == "websocket"
         self._disconnect: Message | None = None
         self._reading = asyncio.Lock()
+
+    @property
+    def can_answer(self) -> bool:
+        return not (self._is_websocket or self._has_sent)
+
+    def is_routine(self, error: Exception) -> bool:
+        is_gone = self._disconnect is not None or self._tunnel.reason is not None
+        return isinstance(error, LeaseLost) or (is_gone and isinstance(error, ConnectionResetError))
+
+    @property
+    def has_answered(self) -> bool:
+        """Whether a whole HTTP response was sent."""
+        return self._has_answered
 
     async def receive(self) -> Message:
         async with self._reading:
@@ -168,7 +181,8 @@ class Remote:
             return message
 
     async def send(self, message: Message) -> None:
-        self.has_sent = True
+        self._has_sent = True
+        self._has_answered = message["type"] == "http.response.body" and not message.get("more_body")
         if self._disconnect is None and await _send(self._tunnel, message):
             return
         if self._is_websocket:

@@ -1,0 +1,146 @@
+"""Continues a request's trace on its owner, and reports its exception to Sentry and OpenTelemetry there.
+
+Both libraries hook in outside of all middleware, where a forwarded request does not pass. Running those
+layers again on the owner would count the request twice. Neither library is imported here: one that the
+application has not loaded has nothing to report.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from importlib import import_module
+from typing import Any
+
+from rapid.integrations.asgi.messages import Application, Receive, Scope, Send
+from rapid.work.isolation import find_sentry
+
+_SENTRY, _OPENTELEMETRY = "sentry", "opentelemetry"
+
+
+class Trace:
+    """The span and the scopes of the present request, on the replica that has received it."""
+
+    def __init__(self) -> None:
+        self.forwarding: dict[str, Any] = {}
+        """The fields of the request with which :func:`continue_trace` goes on in another process."""
+        carrier: dict[str, dict[str, str]] = {}
+        self._span: Any = None
+        self._context: Any = None
+        self._sentry = sentry = find_sentry()
+        if sentry is not None:
+            self._scopes = sentry.get_isolation_scope(), sentry.get_current_scope()
+            if sentry.get_current_span() is not None:  # otherwise these would be the process' own trace
+                carrier[_SENTRY] = dict(sentry.get_current_scope().iter_trace_propagation_headers())
+        if (api := sys.modules.get("opentelemetry.trace")) and (
+            span := api.get_current_span()
+        ).get_span_context().is_valid:
+            self._span, self._context = span, import_module("opentelemetry.context").get_current()
+            import_module("opentelemetry.propagate").inject(carrier.setdefault(_OPENTELEMETRY, {}))
+        if carrier:
+            self.forwarding["trace"] = carrier
+
+    def needs_route(self, scope: Scope) -> bool:
+        """Return whether anything records the request's name."""
+        return self._sentry is not None or self._span is not None or "fastapi.telemetry" in scope
+
+    def name(self, scope: Scope, route: str) -> None:
+        """Name the request by its route. The router would do that, but it runs only on the owner."""
+        self.forwarding["route"] = route
+        if self._sentry is not None:
+            self._scopes[1].set_transaction_name(route, source="route")
+        is_server = getattr(getattr(self._span, "kind", None), "name", None) == "SERVER"
+        if is_server and "http.route" not in (self._span.attributes or ()):
+            self._span.update_name(_name_span(scope, route))
+            self._span.set_attribute("http.route", route)
+        if hasattr(telemetry := scope.get("fastapi.telemetry"), "route"):
+            telemetry.route = route  # the label of FastAPI's own metrics
+
+    @contextmanager
+    def resume(self) -> Iterator[None]:
+        """Make the span and the scopes current on another task of this process."""
+        with ExitStack() as stack:
+            if self._sentry is not None:
+                stack.enter_context(self._sentry.scope.use_isolation_scope(self._scopes[0]))
+                stack.enter_context(self._sentry.scope.use_scope(self._scopes[1]))
+            if self._span is not None:
+                context = import_module("opentelemetry.context")
+                stack.callback(context.detach, context.attach(self._context))
+            yield
+
+    def record(self, error: Exception) -> None:
+        """Report an exception that has come too late to pass the layers of its own request."""
+        with self.resume():
+            if self._sentry is not None:
+                self._sentry.capture_exception(error)
+            if self._span is not None:  # that span has ended
+                with _find_tracer().start_as_current_span("exception after the response") as span:
+                    _record(span, error)
+
+
+def continue_trace(app: Application, forwarding: Scope) -> Application:
+    """Return an application that runs a forwarded request in a span and in scopes of its own."""
+    carrier = forwarding.get("trace", {})
+    if _OPENTELEMETRY in carrier and "opentelemetry.trace" in sys.modules:
+        app = _in_span(app, carrier[_OPENTELEMETRY], forwarding.get("route"))
+    if find_sentry() is not None:
+        app = _in_scopes(app, carrier.get(_SENTRY, {}))
+    return app
+
+
+def _in_span(app: Application, headers: dict[str, str], route: str | None) -> Application:
+    async def run(scope: Scope, receive: Receive, send: Send) -> None:
+        context = import_module("opentelemetry.context")
+        token = context.attach(import_module("opentelemetry.propagate").extract(headers))
+        try:
+            # not a second server span, which would count the request twice; it records the exception
+            attributes = {"url.path": scope["path"]} | ({"http.route": route} if route else {})
+            with _find_tracer().start_as_current_span(_name_span(scope, route), attributes=attributes):
+                await app(scope, receive, send)
+        finally:
+            context.detach(token)
+
+    return run
+
+
+def _in_scopes(app: Application, headers: dict[str, str]) -> Application:
+    async def run(scope: Scope, receive: Receive, send: Send) -> None:
+        async def restore(scope: Scope, receive: Receive, send: Send) -> None:
+            scope["headers"] = original
+            await app(scope, receive, send)
+
+        # Sentry reads the parent from the headers, but the application must see those of the client
+        original, added = scope["headers"], {key.encode(): text.encode() for key, text in headers.items()}
+        scope["headers"] = [*(one for one in original if one[0] not in added), *added.items()]
+        middleware = import_module("sentry_sdk.integrations.asgi").SentryAsgiMiddleware
+        await middleware(restore, mechanism_type="rapid")(scope, receive, send)
+
+    return run
+
+
+def _find_tracer() -> Any:
+    return sys.modules["opentelemetry.trace"].get_tracer("rapid")
+
+
+def _record(span: Any, error: Exception) -> None:
+    span.record_exception(error)
+    span.set_status(sys.modules["opentelemetry.trace"].StatusCode.ERROR, f"{type(error).__name__}: {error}")
+
+
+def _name_span(scope: Scope, route: str | None) -> str:
+    return " ".join(filter(None, (scope.get("method"), route))) or scope["type"]
+
+
+def find_route(routes: Iterable[Any], scope: Scope) -> str | None:
+    """Return the path of the route of Starlette or FastAPI that takes a request, with its placeholders."""
+    # newer releases of FastAPI keep included routers nested
+    for route in getattr(sys.modules.get("fastapi.routing"), "iter_route_contexts", iter)(routes):
+        if not hasattr(route, "path_regex") and not hasattr(route, "host_regex"):
+            continue  # of another framework
+        match, inner = route.matches({**scope})
+        if match.name == "FULL":
+            path: str = getattr(route, "path", None) or ""
+            below = find_route(getattr(route, "routes", None) or (), {**scope, **inner})
+            return path + (below or "") or None
+    return None

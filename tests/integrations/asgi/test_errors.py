@@ -1,0 +1,166 @@
+"""A sharded request has its own context and trace, and its exception is reported once.
+
+tests/neighbours checks the same with Sentry, and with OpenTelemetry's instrumentation of FastAPI.
+"""
+
+import asyncio
+import logging
+from collections import Counter
+from contextvars import ContextVar
+
+import pytest
+from fastapi import APIRouter, BackgroundTasks, FastAPI, WebSocket
+from fastapi.responses import JSONResponse, StreamingResponse
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from starlette.routing import Mount, Route
+
+from rapid.errors import WireError
+from rapid.integrations.asgi.failures import report
+from rapid.integrations.asgi.messages import decode_request, encode_request
+from rapid.integrations.asgi.tracing import find_route
+from rapid.log import Log
+from rapid.testing import virtual
+
+from .test_asgi import Connection, replicas
+
+USER = ContextVar("user", default=None)
+EVENTS = [(b"accept", b"text/event-stream")]
+
+
+def add_routes(replica):
+    app = replica.app
+
+    @app.exception_handler(Exception)
+    async def answer(request, error):
+        if request.url.path.endswith("/twice"):
+            raise ValueError("in the handler")
+        return JSONResponse([USER.get(), trace.get_current_span().get_span_context().trace_id], 500)
+
+    async def fail():
+        raise KeyError("planted")
+
+    @app.get("/t/{key}/fail/{when}")
+    async def misbehave(when: str, tasks: BackgroundTasks):
+        async def events():
+            yield "data: 1\n\n"
+            await fail()
+
+        assert USER.get() is None
+        USER.set(when)
+        if when == "afterwards":
+            return tasks.add_task(fail)
+        if when == "streaming":
+            return StreamingResponse(events(), media_type="text/event-stream")
+        await asyncio.sleep(6 if when == "late" else 0)
+        return await fail()
+
+    @app.websocket("/t/{key}/fail/{when}")
+    async def talk(websocket: WebSocket):
+        await websocket.accept()
+        await fail()
+
+
+@pytest.fixture
+def spans(monkeypatch):
+    exporter, provider = InMemorySpanExporter(), TracerProvider()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    monkeypatch.setattr(trace, "get_tracer", provider.get_tracer)  # the global provider cannot be unset
+    return exporter
+
+
+async def serve(replica, kind, path, headers):
+    """Serve one connection in a server span. Return the messages, and the exceptions for the server's log."""
+    raised = []
+
+    async def traced(scope, receive, send):
+        try:
+            with trace.get_tracer("server").start_as_current_span("unnamed", kind=trace.SpanKind.SERVER):
+                await replica._serve(scope, receive, send)
+        except Exception as error:
+            raised.append(error)
+
+    scope = {"type": kind, "method": "GET", "path": path, "query_string": b"", "headers": headers}
+    connection = Connection(traced, scope, "websocket.connect" if kind == "websocket" else "http.request")
+    await connection.task
+    return [connection.outbox.get_nowait() for _ in range(connection.outbox.qsize())], raised
+
+
+@virtual
+async def test_an_exception_reaches_the_trace_and_the_log_once(network, spans, caplog):
+    cases = [("http", when, [], status) for when, status in {"now": 500, "twice": 500, "late": 504}.items()]
+    cases += [
+        ("http", "afterwards", [], 200),
+        ("http", "streaming", EVENTS, 200),
+        ("websocket", "now", [], None),
+    ]
+    async with replicas(network, routes=add_routes, redirect=False, timeout=5) as (a, b):
+        for replica in (a, b):
+            for kind, when, headers, status in cases:
+                spans.clear(), caplog.clear()
+                sent, raised = await serve(replica, kind, f"/t/{b.key}/fail/{when}", headers)
+                await asyncio.sleep(2)
+                case, finished = (replica.name, kind, when), spans.get_finished_spans()
+                if case != ("b", "http", "twice"):  # there the server answers
+                    assert sent[0].get("status") == status, case
+                assert len(raised + [one for one in caplog.records if one.exc_info]) == 1, case
+                assert [event.name for span in finished for event in span.events] == ["exception"], case
+                assert len({span.context.trace_id for span in finished}) == 1, case
+                (server,) = (span for span in finished if span.kind is trace.SpanKind.SERVER)
+                assert server.name == "GET /t/{key}/fail/{when}", case
+                if replica is a:
+                    (child,) = (span for span in finished if span.events)
+                    assert (child.name, child.parent.span_id) == (server.name, server.context.span_id), case
+                if case == ("a", "http", "now"):  # the handler runs in the request's context
+                    assert sent[1]["body"] == b'["now",%d]' % server.context.trace_id
+
+
+@virtual
+async def test_each_middleware_runs_once(network, spans):
+    runs = Counter()
+
+    def count(name):
+        def wrap(app):
+            async def run(scope, receive, send):
+                runs[name] += scope["type"] == "http"
+                await app(scope, receive, send)
+
+            return run
+
+        return wrap
+
+    def add_middleware(replica):
+        add_routes(replica)
+        replica.app.add_middleware(count("inner"))
+        start = replica.start
+        replica.start = lambda: (replica.app.add_middleware(count("outer")), start())[1]
+
+    async with replicas(network, routes=add_middleware) as (a, b):
+        for replica in (a, b):
+            await serve(replica, "http", f"/t/{b.key}/fail/now", [])
+    assert runs == {"inner": 2, "outer": 2}
+
+
+def test_the_server_logs_what_the_library_would_only_print(monkeypatch, caplog):
+    monkeypatch.setattr(Log, "is_configured", False)
+    report(error := KeyError("planted"), {"method": "GET", "path": "/t/ann"})
+    (record,) = caplog.records
+    assert (record.name, record.levelno, record.exc_info[1]) == ("uvicorn.error", logging.ERROR, error)
+
+
+@pytest.mark.parametrize(
+    ("path", "route"), [("/v1/t/ann", "/v1/t/{key}"), ("/old/t/ann", "/old/t/{name}"), ("/t/ann", None)]
+)
+def test_a_route_is_found_below_routers_and_mounts(path, route):
+    app, router = FastAPI(routes=[Mount("/old", routes=[Route("/t/{name}", lambda _: None)])]), APIRouter()
+    router.get("/t/{key}")(lambda key: None)
+    app.include_router(router, prefix="/v1")
+    assert find_route(app.routes, {"type": "http", "method": "GET", "path": path, "headers": []}) == route
+
+
+@pytest.mark.parametrize("wrong", [{"trace": []}, {"trace": {"sentry": 1}}, {"trace": {"sentry": {"a": 1}}}])
+def test_a_malformed_trace_is_refused(wrong):
+    with pytest.raises(WireError):
+        decode_request(encode_request({"path": "/", "headers": []}, b"", tunnel=1, **wrong))
