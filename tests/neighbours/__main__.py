@@ -28,7 +28,17 @@ def install(name, wheel):
     neighbour, folder = NEIGHBOURS[name], ENVIRONMENTS / name
     packages = neighbour.packages.split()
     run_uv("venv", "--clear", "--python", sys.executable, folder)
-    run_uv("pip", "install", "--python", folder, "--upgrade", f"{wheel}[fastapi]", "uvicorn", *packages)
+    run_uv(
+        "pip",
+        "install",
+        "--python",
+        folder,
+        "--upgrade",
+        f"{wheel}[fastapi]",
+        "uvicorn",
+        "websockets",
+        *packages,
+    )
     if neighbour.at_start:
         (next(folder.glob("lib/*/site-packages")) / "neighbour.pth").write_text(neighbour.at_start)
     shown = run_uv("pip", "show", "--python", folder, packages[0].partition("[")[0])

@@ -22,6 +22,8 @@ class Neighbour:
     """Whether it turns SIGTERM into an ordinary exit, which uvicorn logs with a traceback."""
     keeps_samples: bool = False
     """Whether it keeps objects for all code that runs, with or without a member."""
+    follows_requests: bool = False
+    """Whether ShardMiddleware continues its traces on the owner."""
 
 
 BOTH = ("Threaded", "Async")
@@ -29,6 +31,7 @@ OPENTELEMETRY = {
     "OTEL_BSP_SCHEDULE_DELAY": "100",
     "OTEL_METRICS_EXPORTER": "none",
     "OTEL_LOGS_EXPORTER": "none",
+    "OTEL_BSP_MAX_QUEUE_SIZE": "16384",
 }
 DATADOG = {
     "DD_TRACE_AGENT_URL": "http://{http}",
@@ -49,8 +52,9 @@ NEIGHBOURS = {
         "opentelemetry-instrument python",
         OPENTELEMETRY | {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://{grpc}"},
         BOTH,
+        follows_requests=True,
     ),
-    "sentry": Neighbour("sentry-sdk", "", {"SENTRY_DSN": "http://key@{http}/1"}, BOTH),
+    "sentry": Neighbour("sentry-sdk", "", {"SENTRY_DSN": "http://key@{http}/1"}, BOTH, follows_requests=True),
     "ddtrace": Neighbour("ddtrace", "ddtrace-run python", DATADOG, BOTH),
     "newrelic": Neighbour(
         "newrelic",

@@ -6,7 +6,9 @@ import re
 import signal
 import sys
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
 from http.client import HTTPConnection
 from itertools import count
 from pathlib import Path
@@ -23,6 +25,10 @@ from .collector import collecting
 
 PROGRAMS = Path(__file__).with_name("programs")
 CALLS = 500
+USERS, SOCKETS = 300, 12
+UPGRADE = {"connection": "upgrade", "upgrade": "websocket", "sec-websocket-version": "13"}
+UPGRADE["sec-websocket-key"] = "A" * 22 + "=="
+CLOSED_WITH_1011 = b"\x88\x02\x03\xf3"
 FIRST_PORT = 17400 + 4 * int(os.environ.get("PYTEST_XDIST_WORKER", "0").removeprefix("gw"))
 """Below the ephemeral ports, one of which an exporter could take while a process starts."""
 OF_THE_SERVICE = re.compile(
@@ -55,8 +61,8 @@ def start(name, when, collector, tmp_path):
     variables |= {key: value.format(**collector.addresses) for key, value in neighbour.variables.items()}
     launcher = (when == "first" and neighbour.launcher.split()) or ["python", PROGRAMS / "launch.py", when]
 
-    def start(*arguments):
-        program = programs.start(*launcher, *arguments, env=variables)
+    def start(*arguments, **more):
+        program = programs.start(*launcher, *arguments, env=variables | more)
         wait_until(
             lambda: "\n" in program.output or program.poll() is not None, programs.describe, every=0.05
         )
@@ -146,3 +152,57 @@ def test_a_sharded_service(name, start, collector, capsys):
     assert [error for error in collector.errors if not OWN_ERRORS.search(error)] == []
     for method in NEIGHBOURS[name].traces:
         assert any(method in span for span in collector.spans), set(collector.spans)
+
+
+def fail_as(user, process):
+    """Send a request or a WebSocket whose endpoint raises, in a trace that has the user's number."""
+    port, trace = int(process.output.split()[0]), f"{user:032x}"
+    headers = {"traceparent": f"00-{trace}-{'1' * 16}-01", "sentry-trace": f"{trace}-{'1' * 16}-1"}
+    with closing(HTTPConnection("127.0.0.1", port, timeout=120)) as connection:
+        if user > USERS:
+            connection.request("GET", f"/tenants/{user}/feed", headers=headers | UPGRADE)
+            answer = b""
+            while not answer.endswith(CLOSED_WITH_1011):
+                answer += connection.sock.recv(4096) or pytest.fail(repr(answer))
+        else:
+            headers["content-type"] = "application/json"
+            connection.request("POST", f"/tenants/{user}/orders", json.dumps({"of": user}), headers)
+            assert connection.getresponse().status == 500
+
+
+def test_each_error_is_reported_once_with_its_own_user(name, when, start, collector):
+    if when == "last" or not NEIGHBOURS[name].follows_requests:
+        pytest.skip("only Sentry and OpenTelemetry follow a request, if they are set up before the routes")
+    users = range(1, USERS + SOCKETS + 1)
+    # the tracebacks keep each event loop busy for seconds
+    with cluster_of(partial(start, LEASE="10s"), PROGRAMS / "service.py") as (*replicas, _):
+        reach_owners(*replicas)
+        with ThreadPoolExecutor(len(users)) as pool:
+            for wave in (users[:USERS], users[USERS:]):
+                list(pool.map(lambda user: fail_as(user, replicas[user % 3]), wave))
+        wait_until(lambda: len(collector.reports) >= len(users), lambda: len(collector.reports))
+        for replica in replicas:
+            replica.send_signal(signal.SIGINT)  # the exporter sends the rest
+        for replica in replicas:
+            replica.wait(WITHIN)
+
+    reports = sorted(collector.reports, key=lambda one: int(one.message.split()[2]))
+    if name == "opentelemetry":  # it records the exception of any WebSocket twice, on the same span
+        reports[USERS:] = dict.fromkeys(reports[USERS:])
+    assert [int(one.message.split()[2]) for one in reports] == list(users)
+    log, routes = "".join(replica.log for replica in replicas), set()
+    for user, report in zip(users, reports, strict=True):
+        assert (report.user, int(report.trace, 16)) == (str(user), user), report
+        assert report.name.endswith("/tenants/{tenant}/" + ("feed" if user > USERS else "orders")), report
+        assert report.body == ({"of": user} if name == "sentry" and user <= USERS else None), report
+        assert log.count(f"RuntimeError: {report.message}\n") == 1, report
+        routes.add((user % 3, report.message.split()[-1]))
+    assert len(routes) == 9, "each replica has served its own requests, and those of both others"
+
+
+def test_calls_and_messages_do_not_share_a_user(name, when, start, collector):
+    if (name, when) != ("sentry", "first"):
+        pytest.skip("only Sentry keeps its user outside of the context, unless AsyncioIntegration copies it")
+    get(start(PROGRAMS / "service.py", f"127.0.0.1:{FIRST_PORT}"), "/handlers")
+    wait_until(lambda: len(collector.reports) == 3, lambda: collector.reports)
+    assert [report.user for report in collector.reports] == [None] * 3

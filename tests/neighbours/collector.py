@@ -9,6 +9,7 @@ import zlib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
 import msgpack
@@ -41,10 +42,29 @@ def find_fields(message, number, *below):
             yield from find_fields(field.data, *below) if below else [field.data]
 
 
+def find_attributes(message, number):
+    """Return the texts among the attributes of OTLP at a field number."""
+    return {
+        next(find_fields(one, 1)).decode(): next(find_fields(one, 2, 1), b"").decode()
+        for one in find_fields(message, number)
+    }
+
+
+class Report(NamedTuple):
+    """An exception, as Sentry or OpenTelemetry shows it."""
+
+    message: str
+    user: str | None
+    name: str | None
+    trace: str | None
+    body: object = None
+
+
 class Collector:
     def __init__(self):
         self.spans = []
         self.errors = []
+        self.reports = []
         self.addresses = {}
 
     def add(self, name, failed=False):
@@ -74,6 +94,10 @@ class Collector:
             # not every name has the route, but the attributes have the path
             paths = {text for text in find_fields(span, 9, 2, 1) if text.startswith(b"/")}
             self.add(b" ".join([name, *sorted(paths)]).decode(), 2 in status)
+            user, trace = find_attributes(span, 9).get("user.id"), next(find_fields(span, 1)).hex()
+            for event in find_fields(span, 11):
+                if message := find_attributes(event, 3).get("exception.message"):
+                    self.reports.append(Report(message, user, name.decode(), trace))
         return b""
 
     def read_sentry(self, envelope):
@@ -88,6 +112,11 @@ class Collector:
                 event = json.loads(item)
                 raised = [(one["type"], one["value"]) for one in event.get("exception", {}).get("values", ())]
                 self.errors.append(str(raised or event.get("logentry")))
+                user, trace = event.get("user", {}).get("id"), event["contexts"]["trace"]["trace_id"]
+                body = event.get("request", {}).get("data")
+                self.reports += [
+                    Report(text, user, event.get("transaction"), trace, body) for _, text in raised
+                ]
 
     def read_elastic(self, body):
         for line in body.splitlines():

@@ -8,9 +8,10 @@ from typing import Any, Protocol
 
 from rapid.integrations.asgi.messages import Application, Message, Receive, Scope, Send, respond
 from rapid.integrations.asgi.tracing import continue_trace
-from rapid.log import log
+from rapid.log import LOGGER, log
 
 _SERVER_LOGGERS = ("uvicorn.error", "hypercorn.error")
+_CONSOLE = "console"
 
 
 class Channel(Protocol):
@@ -72,10 +73,27 @@ async def _run_error_handler(error: Exception, scope: Scope, receive: Receive, s
 
 
 def report(error: BaseException, scope: Scope) -> None:
-    """Log an exception that no server will see: in the library's log if that is set up, else the server's."""
+    """Log an exception that no server will see, once in the library's log and once in the server's.
+
+    If both write to the same place, it appears there once.
+    """
     method, path = scope.get("method", "GET"), scope["path"][:200]
-    server = next((one for one in map(logging.getLogger, _SERVER_LOGGERS) if one.hasHandlers()), None)
+    server = next((one for one in map(logging.getLogger, _SERVER_LOGGERS) if _list_outputs(one)), None)
+    outputs: set[object] = set()
     if server is None or log.is_configured:
         log.report(logging.ERROR, "a forwarded request failed", method=method, path=path, exc_info=error)
-    else:
+        outputs = _list_outputs(LOGGER) or {_CONSOLE}  # structlog prints by default
+    if server is not None and outputs.isdisjoint(_list_outputs(server)):
         server.error("a forwarded request failed method=%r path=%r", method, path, exc_info=error)
+
+
+def _list_outputs(logger: logging.Logger | None) -> set[object]:
+    """Return the console and the other handlers to which a logger writes."""
+    found: set[object] = set()
+    while logger is not None:
+        for handler in logger.handlers:
+            if not isinstance(handler, logging.NullHandler):
+                is_console = getattr(handler, "stream", None) in (sys.stdout, sys.stderr)
+                found.add(_CONSOLE if is_console else handler)
+        logger = logger.parent if logger.propagate else None
+    return found

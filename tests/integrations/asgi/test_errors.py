@@ -4,6 +4,7 @@ tests/neighbours checks the same with Sentry, and with OpenTelemetry's instrumen
 """
 
 import asyncio
+import io
 import logging
 from collections import Counter
 from contextvars import ContextVar
@@ -21,7 +22,6 @@ from rapid.errors import WireError
 from rapid.integrations.asgi.failures import report
 from rapid.integrations.asgi.messages import decode_request, encode_request
 from rapid.integrations.asgi.tracing import find_route
-from rapid.log import Log
 from rapid.testing import virtual
 
 from .test_asgi import Connection, replicas
@@ -143,11 +143,17 @@ async def test_each_middleware_runs_once(network, spans):
     assert runs == {"inner": 2, "outer": 2}
 
 
-def test_the_server_logs_what_the_library_would_only_print(monkeypatch, caplog):
-    monkeypatch.setattr(Log, "is_configured", False)
-    report(error := KeyError("planted"), {"method": "GET", "path": "/t/ann"})
-    (record,) = caplog.records
-    assert (record.name, record.levelno, record.exc_info[1]) == ("uvicorn.error", logging.ERROR, error)
+@pytest.mark.parametrize("library", ["nowhere", "console", "elsewhere"])
+def test_the_console_of_the_server_shows_an_exception_once(monkeypatch, capsys, library):
+    other = io.StringIO()
+    handlers = {"console": [logging.StreamHandler()], "elsewhere": [logging.StreamHandler(other)]}
+    for name, own in {"uvicorn.error": [logging.StreamHandler()], "rapid": handlers.get(library, [])}.items():
+        monkeypatch.setattr(logging.getLogger(name), "handlers", own)
+        monkeypatch.setattr(logging.getLogger(name), "propagate", False)
+        monkeypatch.setattr(logging.getLogger(name), "level", logging.ERROR)
+    report(KeyError("planted"), {"method": "GET", "path": "/t/ann"})
+    assert capsys.readouterr().err.count("KeyError: 'planted'") == 1
+    assert other.getvalue().count("KeyError: 'planted'") == (library == "elsewhere")
 
 
 @pytest.mark.parametrize(

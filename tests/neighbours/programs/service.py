@@ -8,25 +8,66 @@ import sys
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 
 import grpc
 import setups
 import uvicorn
-from fastapi import FastAPI
+from fastapi import FastAPI, WebSocket
 
 import rapid
 from rapid.integrations.asgi import ShardMiddleware
 from rapid.integrations.fastapi import lifespan
 
 LISTEN, *SEEDS = sys.argv[1:]
+SETTINGS = rapid.Settings(lease=os.environ.get("LEASE", "2s"))
 
-app = FastAPI(lifespan=lifespan(lambda: rapid.Cluster(LISTEN, seeds=SEEDS)))
-app.add_middleware(ShardMiddleware, key="/tenants/{tenant}")
+app = FastAPI(lifespan=lifespan(lambda: rapid.Cluster(LISTEN, seeds=SEEDS, settings=SETTINGS)))
+app.add_middleware(ShardMiddleware, key="/tenants/{tenant}", timeout=100)
 
 
 @app.get("/tenants/{tenant}")
 async def tenants(tenant: str):
     return os.getpid()
+
+
+@app.post("/tenants/{tenant}/orders")
+async def order(tenant: str, body: dict):
+    setups.set_user(tenant)
+    await asyncio.sleep(0.05)  # other requests name their users meanwhile
+    raise RuntimeError(f"planted for {tenant} in {os.getpid()}")
+
+
+@app.websocket("/tenants/{tenant}/feed")
+async def feed(tenant: str, websocket: WebSocket):
+    await websocket.accept()
+    setups.set_user(tenant)
+    raise RuntimeError(f"planted for {tenant} in {os.getpid()}")
+
+
+@app.get("/handlers")
+async def handlers():
+    """Have one call and one message name a user, and the next of each report an error."""
+
+    async def handle(_, payload, *__):
+        if payload == b"name":
+            setups.set_user("alice")
+        else:
+            setups.capture(RuntimeError(f"planted for nobody in {payload.decode()}"))
+        return b""
+
+    async with (
+        rapid.Cluster("127.0.0.1:0") as cluster,
+        rapid.messages(cluster, "orders", handle) as peers,
+        rapid.shards(cluster, 1, handle=handle) as shards,
+    ):
+        for send, kind in ((partial(shards.call, 0), b"shard"), (partial(peers.call, cluster.me), b"call")):
+            await send(b"name")
+            await send(kind)
+        peers.publish(b"name")
+        peers.publish(b"message")
+        await peers.flush()
+        await peers.call(cluster.me, b"name")
 
 
 @app.get("/planted")

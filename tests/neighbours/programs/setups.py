@@ -15,6 +15,17 @@ def set_up():
     wrap = globals()[os.environ["NEIGHBOUR"]]()
 
 
+def set_user(name):
+    if sentry_sdk := sys.modules.get("sentry_sdk"):
+        sentry_sdk.set_user({"id": name})
+    else:
+        import_module("opentelemetry.trace").get_current_span().set_attribute("user.id", name)
+
+
+def capture(error):
+    import_module("sentry_sdk").capture_exception(error)
+
+
 def opentelemetry():
     from opentelemetry.instrumentation.asgi import OpenTelemetryMiddleware
     from opentelemetry.instrumentation.auto_instrumentation import initialize
@@ -30,7 +41,13 @@ def sentry():
 
     # task_spans would give each task of the application's loop a span, such as each call of a handler
     on_loop = [AsyncioIntegration(task_spans=False)] if asyncio._get_running_loop() else []
-    sentry_sdk.init(traces_sample_rate=1.0, shutdown_timeout=30, integrations=[GRPCIntegration(), *on_loop])
+    sentry_sdk.init(
+        traces_sample_rate=1.0,
+        shutdown_timeout=30,
+        transport_queue_size=10_000,
+        data_collection={"stack_frame_variables": False},  # they take most of an error's time
+        integrations=[GRPCIntegration(), *on_loop],
+    )
 
 
 def ddtrace():
