@@ -5,9 +5,10 @@ start, at every further attempt to join, and now and then afterwards. Names are 
 address of a name is a seed. With TLS names are dialled as they are written, since the certificates contain
 them.
 
-A provider that raises or takes longer than five ``settings.join_attempt_timeout`` (for :func:`command`, its
-own timeout) does not stop the member: the last good answer stays in use. The failure is logged once and
-counted in ``stats`` as ``seed_lookups_failed``. A member whose provider returns no seeds waits for some.
+A provider that raises or takes too long does not stop the member: the last good answer stays in use. The
+limit is five ``settings.join_attempt_timeout``; :func:`command` has its own, and :func:`witness` allows up
+to two sevenths of a long ``wait``. The failure is logged once and counted in ``stats`` as
+``seed_lookups_failed``. A member whose provider returns no seeds waits for some.
 """
 
 from __future__ import annotations
@@ -136,6 +137,10 @@ def kubernetes(
     The pod's service account needs a Role that may ``list`` pods. Without it, the warning and the
     :class:`rapid.JoinError` contain the Role to apply.
 
+    The selector must match the pods of all releases, or each release founds a cluster of its own. A member
+    warns of a label such as ``version``. With :func:`witness`, a cluster also begins no exclusive work while
+    it finds another one of the same name in the namespace.
+
     Args:
         selector: The labels, or a selector as for ``kubectl get pods -l``, such as ``"app=shop"``.
         port: The members' port, or its name in the pods' ``ports``. A pattern such as ``"rapid*"`` lists
@@ -254,10 +259,11 @@ def witness(provider: SeedProvider, *, wait: Duration | None = None) -> SeedProv
 
     Args:
         provider: Lists the address of each replica, as the other members know it. Each member calls it 14
-            times during ``wait``.
+            times during ``wait``, and up to once a second while it joins or its listing is about to lapse.
+            :func:`kubernetes` is called at least every 10 s.
         wait: By default seven leases or 14 probe intervals, whichever is longer: 14 s. It must be at least
             four leases and eight probe intervals. If members ask separate caches, give more than five times
-            their lifetime.
+            their lifetime. Work continues through an outage of the provider of up to half of ``wait``.
 
     Raises:
         SettingsError: An argument is not valid.

@@ -228,9 +228,9 @@ class Context:
         """Ask a member whether this process, which was evicted, passes its health check."""
         self.outbox.send(observer, Probe(self.me, ANY_NODE, 0, *self.position(), applicant=applicant))
 
-    def probe_without_position(self, endpoint: Endpoint) -> None:
+    def probe_without_position(self, endpoint: Endpoint, sequence: int = 0) -> None:
         """Probe an address without naming this cluster, which may be unrelated."""
-        self.outbox.send(endpoint, Probe(self.me, ANY_NODE, 0, None, 0, 0))
+        self.outbox.send(endpoint, Probe(self.me, ANY_NODE, sequence, None, 0, 0))
 
     def request_health_check(self, member: Member, sequence: int = 0) -> None:
         """Have the application check a process."""

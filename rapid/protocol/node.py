@@ -35,6 +35,7 @@ from rapid.protocol.outputs import ForceNewClusterRejected, Output
 from rapid.protocol.parts import Parts
 from rapid.protocol.persistence import Persistence
 from rapid.protocol.recovery.forcing import Forcing
+from rapid.protocol.recovery.witness import NO_DETAILS, Details
 from rapid.protocol.states import Closed, Joining, New, Rejoining
 from rapid.protocol.steps import STEPS
 from rapid.protocol.steps.common import on_other_name, on_refused
@@ -224,14 +225,16 @@ class Node:
             state.attempt.record_ended(node_ids)
         settle(self._parts, now)
 
-    def on_listed(self, addresses: Sequence[Endpoint], asked_at: float, now: float) -> None:
+    def on_listed(
+        self, addresses: Sequence[Endpoint], asked_at: float, now: float, details: Details = NO_DETAILS
+    ) -> None:
         """Take the witness' answer to a look-up that began at ``asked_at``; an empty one if it has failed."""
         self._advance(now)
         witness, state = self._context.witness, self._parts.state
         if witness is None:
             raise StateError(f"{self._context.me} has no witness: give it the option witness_wait")
         if isinstance(state, New | Joining | Membership | Rejoining):
-            witness.on_list(addresses, asked_at, now)
+            witness.on_list(addresses, asked_at, now, details)
             if isinstance(state, Rejoining) and witness.has_ended:
                 on_cluster_ended(self._parts, state, now)
             settle(self._parts, now)
@@ -251,6 +254,15 @@ class Node:
         """Return why the witness keeps this member from exclusive work, or None."""
         witness = self._context.witness
         return None if witness is None else witness.obstacle(now)
+
+    def find_silent_replicas(self, now: float) -> list[Endpoint]:
+        """Return the addresses of the witness that would keep this cluster from resuming after a lapse."""
+        witness = self._context.witness
+        return [] if witness is None else witness.find_silent(now)
+
+    def is_unrelated(self, address: Endpoint) -> bool:
+        """Return whether the witness has probed this address only to learn its cluster name."""
+        return self._context.witness is not None and self._context.witness.is_unrelated(address)
 
     def rule_out_rivals(self, is_only: Callable[[ClusterId], bool], now: float) -> None:
         """Stop waiting for other clusters, if ``is_only`` proves that none has a process.
@@ -401,6 +413,9 @@ class Node:
         state = self._parts.state
         if isinstance(state, Closed) and not isinstance(message, Probe | ConfigurationRequest):
             return
+        witness = self._context.witness
+        if witness is not None and type(message) is ProbeAck and witness.siblings.on_ack(message, now):
+            return
         if isinstance(message, Named) and message.cluster_name != self._context.outbox.cluster_name:
             on_other_name(self._parts, state, message, reply_to, now)
         elif (
@@ -410,8 +425,8 @@ class Node:
             on_refused(self._parts, message, reason, now)
         elif (handler := STEPS[type(state)].handlers.get(type(message))) is not None:
             handler(self._parts, state, message, reply_to, now)
-        if self._context.witness is not None and type(message) is ProbeAck:
-            self._context.witness.on_ack(message, now)
+        if witness is not None and type(message) is ProbeAck:
+            witness.on_ack(message, now)
         settle(self._parts, now)
 
     def refusal(self, header: Header) -> str | None:

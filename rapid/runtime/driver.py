@@ -30,6 +30,7 @@ from rapid.protocol.outputs import (
     Save,
     Send,
 )
+from rapid.protocol.recovery.witness import Details
 from rapid.runtime.advertise import AUTO, detect_address
 from rapid.runtime.core import Core
 from rapid.runtime.delays import Delays
@@ -327,10 +328,11 @@ class Driver:
             self._register(self._core)
         if isinstance(self._discovery, WitnessedDiscovery) and not self.is_stopping:
             assert self._known_as is not None, "join() comes after start() has bound the port"
-            self._discovery.start(self._known_as, self._on_list)
+            self._discovery.start(self._known_as, self._on_list, lambda: self._installed is not None)
 
-    def _on_list(self, addresses: Sequence[Endpoint], asked_at: float) -> None:
-        self._turn(lambda core, now: core.on_listed(addresses, asked_at, now))
+    def _on_list(self, addresses: Sequence[Endpoint], asked_at: float, details: Details) -> bool:
+        self._turn(lambda core, now: core.on_listed(addresses, asked_at, now, details))
+        return self._core is not None and self._core.witness_obstacle(clock()) is not None
 
     def _register(self, core: Core) -> None:
         """Bring this member's entry in the directory up to date."""

@@ -28,6 +28,7 @@ from rapid.runtime.journal import REMOVALS
 from rapid.runtime.seeds import PROVIDER
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.survey import find_grantor, lock_blocks
+from rapid.runtime.witness import find_risk
 from rapid.views.removals import main_reason
 from rapid.views.status import MemberState
 
@@ -57,6 +58,8 @@ PAUSE_KEPT = 30
 WARM_UP = 2.5
 """Waits of the witness after a start, in which work may wait for it: one for this member's own listing,
 and one until its predecessors are dropped."""
+SILENT_CHECKS = 20
+"""Checks after which a silent replica is logged. Behind a service mesh, each replica starts like that."""
 NAMED = 20
 """The most unreachable members in the status."""
 
@@ -89,7 +92,7 @@ class Watchdog:
         self._could_work_since = inf
         """Since when the member has been healthy, and has wanted a lease."""
         self._renewed_at = -inf
-        self._lag = 0
+        self._lag = self._silent_checks = 0
         self._logged_obstacle: str | None = None
         self._logged_mismatches: set[Endpoint] = set()
         self._was_cleared = False
@@ -106,6 +109,9 @@ class Watchdog:
         self.driver.delays.check()
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
         self._check_tls()
+        if (risk := find_risk(self.options.seeds)) is not None:
+            log.report(logging.WARNING, "the selector may split a rollout", reason=risk)
+            self.feed.problems["selector"] = risk
 
     def await_join(self) -> None:
         """Begin the wait after which the member says why it has not joined."""
@@ -183,6 +189,7 @@ class Watchdog:
         self.check_peers()
         self._compare_health_checks()
         self._check_lag()
+        self._check_replicas()
         self._check_work()
 
     def _check_lag(self) -> None:
@@ -203,6 +210,22 @@ class Watchdog:
         self.feed.problems["lag"] = (
             f"the witness has lagged by {lag} s, so work can have two owners: {remedy}"
         )
+
+    def _check_replicas(self) -> None:
+        """Name the listed replicas that are harmless now, but would stop the work after an outage."""
+        silent = self.node.find_silent_replicas(clock()) if self.lease.is_wanted else []
+        self._silent_checks = self._silent_checks + 1 if silent else 0
+        if not silent:
+            self.feed.problems.pop("silent", None)
+            return
+        self.feed.problems["silent"] = reason = (
+            f"the witness lists {causes.list_some(silent)}, where nothing answers or refuses connections, so"
+            " exclusive work may not resume after an outage; list only the members, by narrower labels or by"
+            " the name of their port"
+        )
+        if self._silent_checks == SILENT_CHECKS:
+            me = str(self.driver.transport.me)
+            log.report(logging.WARNING, "a listed replica does not answer", local=me, reason=reason)
 
     def _compare_health_checks(self) -> None:
         differing = self.node.health_check_differs
@@ -232,7 +255,8 @@ class Watchdog:
 
     def _check_tls(self) -> None:
         transport = self.driver.transport
-        found = {peer: one.reason for peer, one in sorted(transport.outages.mismatches().items())[:NAMED]}
+        peers = [one for one in transport.outages.mismatches().items() if not self.node.is_unrelated(one[0])]
+        found = {peer: one.reason for peer, one in sorted(peers)[:NAMED]}
         if self.feed.view is not None:  # a joiner names the cause in its own warning, and in its JoinError
             for peer in sorted(found.keys() - self._logged_mismatches):
                 self._lifecycle.tls_differs(peer, found[peer])

@@ -175,7 +175,7 @@ class Deployment:
 
     # the pods' program
 
-    def create_witness(self, look_up):
+    def create_witness(self, look_up, pod):
         return rapid.discovery.witness(look_up, wait=self.witness_wait)
 
     async def _main(self, pod):
@@ -194,7 +194,7 @@ class Deployment:
             addresses = await self.answer(pod)
             return addresses if self.distort is None else self.distort(pod, addresses)
 
-        seeds = self.create_witness(look_up) if self.has_witness else look_up
+        seeds = self.create_witness(look_up, pod) if self.has_witness else look_up
         pod.cluster = cluster = rapid.Cluster(pod.address, seeds=seeds, cluster_name="shop")
         cluster.subscribe(pod.changes.append)
         async with cluster:

@@ -1,18 +1,36 @@
 """The sources from which the pods of a Deployment get their list, besides a name service with little lag."""
 
 import asyncio
+from collections import Counter
 from datetime import UTC, datetime
 from math import inf
 
 from lightkube.models import core_v1, meta_v1
 
 import rapid
+from rapid.protocol.recovery.witness import Details
 from rapid.runtime.kubernetes.pods import list_replicas
 from rapid.runtime.seeds import CurrentProvider
+from rapid.runtime.witness import Platform
 
 from .deployment import GRACE, Deployment
 
 CACHE = 30.0
+
+
+class Reader(Platform):
+    def __init__(self, service, pod, look_up):
+        self._service, self._pod, self._look_up = service, pod, look_up
+
+    async def __call__(self):
+        return await self._look_up()
+
+    async def describe(self, me, seconds):
+        return await self._look_up(), self._service.read_details(self._pod)
+
+    async def find_siblings(self, me, seconds):
+        await self._look_up()
+        return self._service.find_siblings(self._pod)
 
 
 class Api(Deployment):
@@ -20,13 +38,20 @@ class Api(Deployment):
 
     def __init__(self, *arguments, **options):
         super().__init__(*arguments, **options)
-        self._runs, self._deadlines = {}, {}
+        self._runs, self._deadlines, self._revisions = {}, {}, Counter()
         self._failures = self.random.choice((0, 0, 0.05))
 
-    def create_witness(self, look_up):
-        return rapid.discovery.witness(CurrentProvider(look_up))
+    def create_witness(self, look_up, pod):
+        return rapid.discovery.witness(CurrentProvider(Reader(self, pod, look_up)), wait=self.witness_wait)
+
+    def read_details(self, pod):
+        return Details(str(self._revisions[pod]))
+
+    def find_siblings(self, pod):
+        return []
 
     def set_listed(self, pod, is_listed):
+        self._revisions[pod] += 1
         if pod.is_deleted:
             self._deadlines.setdefault(pod, datetime.fromtimestamp(self.network.now + GRACE, UTC))
         elif not pod.is_dropped:

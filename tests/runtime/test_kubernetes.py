@@ -5,24 +5,28 @@ import json
 import logging
 import ssl
 import threading
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from ipaddress import ip_address
 from urllib.parse import parse_qsl, urlsplit
 
+import httpx2
 import pytest
 import yaml
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 import rapid
 from rapid import discovery
 from rapid.agent.sources import configured
 from rapid.runtime.kubernetes import api
+from rapid.runtime.witness import find_platform, find_risk
 
 EXITED = {"terminated": {"exitCode": 1}}
+ME = rapid.Endpoint("10.0.0.1", 7400)
 
 
 class Server(ThreadingHTTPServer):
@@ -31,6 +35,8 @@ class Server(ThreadingHTTPServer):
     def __init__(self, account):
         super().__init__(("127.0.0.1", 0), Handler)
         self.account, self.pods, self.errors, self.requests = account, [pod()], [], []
+        self.selected = {}
+        """The pods of the selectors that do not match all."""
         (account / "namespace").write_text("shop")
         self.rotate_token("first")
         self.rotate_certificate()
@@ -69,8 +75,9 @@ class Handler(BaseHTTPRequestHandler):
             self.respond(*error)
         else:
             end = int(query.get("continue", 0)) + 1
-            more = {"continue": str(end)} if end < len(server.pods) else {}
-            self.respond(200, {"metadata": more, "items": server.pods[end - 1 : end]})
+            pods = server.selected.get(query.get("labelSelector"), server.pods)
+            more = {"continue": str(end)} if end < len(pods) else {}
+            self.respond(200, {"metadata": more, "items": pods[end - 1 : end]})
 
     def respond(self, status, body, pause=None):
         data = (body if isinstance(body, str) else json.dumps(body)).encode()
@@ -162,7 +169,8 @@ async def test_a_look_up_is_one_consistent_read_and_logs_nothing(server, caplog,
     caplog.set_level(logging.INFO)
     await server.provider(selector, namespace=namespace)()
     path = f"/api/v1/namespaces/{namespace or 'shop'}/pods"
-    assert server.requests == [(path, {"labelSelector": sent, "limit": "500"})]
+    unfinished = "status.phase!=Failed,status.phase!=Succeeded"
+    assert server.requests == [(path, {"labelSelector": sent, "fieldSelector": unfinished, "limit": "500"})]
     assert not caplog.records
 
 
@@ -184,6 +192,114 @@ async def test_credentials_may_be_rotated(server):
     with pytest.raises(ConnectionError):
         await provider()
     assert await provider() == before
+
+
+def issue(subject, key, issuer, issuer_key, *extensions):
+    """Return a certificate without key identifiers, as older clusters have them."""
+    now, day, name = datetime.now(UTC), timedelta(1), x509.Name.from_rfc4514_string
+    builder = x509.CertificateBuilder(name(issuer), name(subject), key.public_key(), 1, now - day, now + day)
+    for extension in extensions:
+        builder = builder.add_extension(extension, False)
+    return builder.sign(issuer_key, hashes.SHA256()).public_bytes(Encoding.PEM)
+
+
+@pytest.mark.parametrize(
+    ("kind", "complaint"),
+    [("old", None), ("intermediate", None), ("short", None), ("foreign", "VERIFY"), ("misnamed", "mismatch")],
+)
+async def test_the_authorities_of_kubectl_are_accepted_and_no_others(server, monkeypatch, kind, complaint):
+    def as_since_3_13(*arguments, create=ssl.create_default_context, **options):
+        context = create(*arguments, **options)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context
+
+    monkeypatch.setattr(ssl, "create_default_context", as_since_3_13)
+    other, own, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(3))
+    own = rsa.generate_private_key(65537, 1024) if kind == "short" else own
+    issuer = ("CN=root", other) if kind == "intermediate" else ("CN=ca", own)
+    (server.account / "ca.crt").write_bytes(issue("CN=ca", own, *issuer, x509.BasicConstraints(True, None)))
+    address = x509.IPAddress(ip_address("127.0.0.2" if kind == "misnamed" else "127.0.0.1"))
+    signer = other if kind == "foreign" else own
+    certificate = issue("CN=api", key, "CN=ca", signer, x509.SubjectAlternativeName([address]))
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    (server.account / "server.pem").write_bytes(certificate + private)
+    server.context.load_cert_chain(server.account / "server.pem")
+    with pytest.raises(ConnectionError, match=complaint) if complaint else nullcontext():
+        assert await listed(server.provider()) == "10.0.0.1:7400"
+
+
+async def test_a_witness_chooses_the_timeout(server, monkeypatch):
+    timeouts, send = [], httpx2.HTTPTransport.handle_request
+
+    def record(self, request):
+        timeouts.append(request.extensions["timeout"]["read"])
+        return send(self, request)
+
+    monkeypatch.setattr(httpx2.HTTPTransport, "handle_request", record)
+    await find_platform(server.provider()).describe(ME, 170)
+    assert timeouts == [170]
+
+
+async def test_the_details_have_the_own_revision_and_the_pods_that_may_have_crashed(server):
+    running = {"running": {}}
+    finished = {"initContainerStatuses": containers(migration=EXITED)["containerStatuses"]}
+    server.pods = [
+        pod(
+            "10.0.0.2", {"uid": "other", "resourceVersion": "8"}, (), **containers(shop=EXITED, proxy=running)
+        ),
+        pod("10.0.0.1", {"uid": "own", "resourceVersion": "7"}, (), **containers(shop=running), **finished),
+        pod("10.0.0.3", **containers(shop=running, proxy=EXITED)),
+    ]
+    found, details = await find_platform(server.provider()).describe(ME, 60)
+    assert (len(found), details.revision, details.crashed) == (3, "own 7", {rapid.Endpoint("10.0.0.2", 7400)})
+
+
+def released(host, year, container="shop", image="example.org:5000/shop:1", owner="shop"):
+    owners = [
+        {"apiVersion": "", "kind": "ReplicaSet", "name": f"{owner}-{year}", "uid": "", "controller": True}
+    ]
+    metadata = {"ownerReferences": owners, "labels": {"pod-template-hash": str(year)}}
+    made = pod(host, {**metadata, "creationTimestamp": f"{year}-01-01T00:00:00Z"})
+    made["spec"]["containers"][0] |= {"name": container, "image": image}
+    return made
+
+
+@pytest.mark.parametrize("page", [500, 3], ids=["the namespace", "too many pods"])
+async def test_siblings_have_the_same_owner_container_or_image(server, monkeypatch, page):
+    monkeypatch.setattr(api, "PAGE", page)
+    selector = "app in (shop, store),version=2"
+    server.selected = {selector: [released("10.0.0.1", 2010), released("10.0.0.2", 2010)]}
+    server.pods = [
+        *server.selected[selector],
+        released("10.0.0.3", 2009, "renamed", "renamed"),
+        released("10.0.0.4", 2011, "green", "example.org:5000/shop:2@sha256:0", "green"),
+        released("10.0.0.5", 2009, image="other", owner="other"),
+        released("10.0.0.6", 2009, "mail", "example.org:5000/mail:1", "mail"),
+    ]
+    found = await find_platform(server.provider(selector)).find_siblings(ME, 60)
+    assert [(one.address.host, one.is_older, one.has_same_owner) for one in found] == [
+        ("10.0.0.3", True, True),
+        ("10.0.0.4", False, False),
+        ("10.0.0.5", True, False),
+    ]
+    terms = {"app in (shop, store)", "version=2"} if page == 3 else set()
+    assert {query.get("labelSelector") for _, query in server.requests} == {None, selector, *terms}
+
+
+@pytest.mark.parametrize(
+    ("term", "is_risky"),
+    [
+        (it, True)
+        for it in ("app.kubernetes.io/version=2", "pod-template-hash==a", "env in (blue)", "a=b-green")
+    ]
+    + [
+        (it, False)
+        for it in ("version", "version!=1", "slot in (blue,green)", "release=shop", "a=conversion")
+    ],
+)
+def test_a_label_of_one_release_is_named(server, term, is_risky):
+    risk = find_risk(discovery.witness(server.provider(f"app=shop, {term}")))
+    assert repr(term) in risk if is_risky else risk is None
 
 
 async def test_throttling_is_obeyed(server, monkeypatch):

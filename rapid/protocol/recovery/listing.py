@@ -33,50 +33,75 @@ def wait_for_lag(lag: float, settings: Settings) -> float:
 
 
 class Listing:
-    """Remembers the answers of the last ``wait`` seconds.
+    """Remembers the answers of the last ``wait`` seconds, for four rules of docs/ownership.md.
 
-    Only an unbroken series of answers that list this member is evidence against others: an address may have
-    been listed just while a look-up failed. ``addresses`` is the latest answer that lists this member.
+    **Listed**, **Steady** and **Unchanged** say how long this member may rely on its own listing. **Dropped**
+    says when its answers are evidence against others. ``addresses`` is the latest answer that lists it.
     """
 
     def __init__(self, me: Endpoint, wait: float) -> None:
         self._me = me
         self.wait = wait
         self.addresses: tuple[Endpoint, ...] = ()
-        self.recent: dict[Endpoint, float] = {}
-        """The addresses that are not *dropped*, with the time of the last answer that had each."""
-        self.is_informed = False
-        """Whether the unbroken series spans the last ``wait`` seconds."""
-        self.was_interrupted = False
-        """Whether the series was broken since the last lapse."""
-        self._since = inf
-        """When the series began."""
-        self._until = self._answered_at = -inf
+        # Listed
+        self._until = -inf
+        # Steady
         self._present_since = inf
         """Since when no answer has omitted this member."""
         self._steady_until = inf
         """The end of the validity of the last listing that others cannot have overlooked."""
+        # Unchanged
+        self._revision: str | None = None
+        self.is_unchanged = False
+        """Whether the platform has listed this member all the time between its last two valid answers."""
+        # Dropped
+        self.recent: dict[Endpoint, float] = {}
+        """The addresses that are not *dropped*, with the time of the last answer that had each."""
+        self.is_informed = False
+        """Whether the unbroken *series* of answers spans the last ``wait`` seconds."""
+        self.was_interrupted = False
+        """Whether the series was broken since the last lapse."""
+        self._since = inf
+        """When the series began."""
+        self._answered_at = -inf
 
     def is_listed(self, now: float) -> bool:
         """Return whether this member may still rely on being listed."""
         return now < self._until
 
-    def record(self, addresses: Sequence[Endpoint], asked_at: float, now: float) -> bool:
+    def record(
+        self, addresses: Sequence[Endpoint], asked_at: float, now: float, revision: str | None = None
+    ) -> bool:
         """Record the answer to a look-up that began at ``asked_at``; return whether it ends a *lapse*."""
-        self.recent.update(dict.fromkeys(addresses, now))
-        horizon, until = asked_at - at_least(self.wait), asked_at + at_most(VALIDITY * self.wait)
+        until = asked_at + at_most(VALIDITY * self.wait)
         is_valid, had_lapsed = self._me in addresses and now < until, not self.is_listed(now)
+        self._apply_dropped(addresses, asked_at, now, is_valid=is_valid, had_lapsed=had_lapsed)
+        if is_valid:
+            self.addresses, self._until = tuple(addresses), until  # Listed
+            self._apply_steady(asked_at, now)
+            self.is_unchanged, self._revision = revision is not None and revision == self._revision, revision
+        elif addresses and self._me not in addresses:
+            self._until = min(self._until, self._steady_until)  # Steady: brief listings no longer count
+            self._present_since, self._revision = inf, None
+        return is_valid and had_lapsed
+
+    def _apply_steady(self, asked_at: float, now: float) -> None:
+        """Remember the present listing if it has lasted so long that the others must have seen it."""
+        self._present_since = min(self._present_since, now)
+        if asked_at >= self._present_since + STEADY * self.wait:
+            self._steady_until = self._until
+
+    def _apply_dropped(
+        self, addresses: Sequence[Endpoint], asked_at: float, now: float, *, is_valid: bool, had_lapsed: bool
+    ) -> None:
+        """Extend or end the series, and forget the addresses that no answer has had for the whole wait."""
+        horizon = asked_at - at_least(self.wait)
+        self.recent.update(dict.fromkeys(addresses, now))
         if is_valid or had_lapsed:  # after a lapse the whole wait begins anew
             self.recent = {address: at for address, at in self.recent.items() if at > horizon}
-        if addresses and self._me not in addresses:
-            self._present_since, self._until = inf, min(self._until, self._steady_until)
+        # an address may have been listed just while a look-up failed, or between two distant answers
         if had_lapsed or not is_valid or now > self._answered_at + STEADY * self.wait:
             self._since, self.is_informed, self.was_interrupted = inf, False, not had_lapsed
-        if not is_valid:
-            return False
-        self._since, self._present_since = min(self._since, now), min(self._present_since, now)
-        if asked_at >= self._present_since + STEADY * self.wait:
-            self._steady_until = until
-        self.addresses, self._until, self._answered_at = tuple(addresses), until, now
-        self.is_informed = self._since <= horizon
-        return had_lapsed
+        if is_valid:
+            self._since, self._answered_at = min(self._since, now), now
+            self.is_informed = self._since <= horizon

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from math import inf
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.overlay.configuration import Configuration
@@ -15,12 +15,27 @@ from rapid.protocol.recovery.embargo import tolerated_delay
 from rapid.protocol.recovery.lag import Lag
 from rapid.protocol.recovery.listing import VALIDITY, Listing, wait_for_lag
 from rapid.protocol.recovery.node_context import NodeContext
+from rapid.protocol.recovery.siblings import NUMBER_BITS, Siblings, SiblingSearch
 
 ASKED_FOR_CLEARANCE = 20
 """The most peers that a process asks whether they are cleared, while it cannot take a census itself."""
-NUMBER_BITS = 48
 NAMED = 5
 """The most silent addresses that ``obstacle`` names."""
+SILENCE = 2
+"""After how many tolerated delays a cleared member names a listed address that does not answer."""
+
+
+class Details(NamedTuple):
+    """What a platform may know besides the addresses. Only Kubernetes does."""
+
+    revision: str | None = None
+    """Changes with each change of this replica's entry."""
+    crashed: frozenset[Endpoint] = frozenset()
+    """The listed addresses of replicas in which some process has exited, perhaps that of the member."""
+    search: SiblingSearch | None = None
+
+
+NO_DETAILS = Details()
 
 
 class _Eras(Protocol):
@@ -39,12 +54,13 @@ class Witness:
 
     A member is cleared by a *census*, in which every address that is not dropped answers, or by a cleared
     member of its own cluster. Each answer of the platform begins one round of probes, as long as this process
-    is not cleared or has no quorum.
+    is not cleared or has no quorum. A cleared member only probes listed addresses outside its view.
     """
 
     def __init__(self, context: _Context, wait: float) -> None:
         self._context = context
         self._listing = Listing(context.me, wait)
+        self.siblings = Siblings(context, wait)
         self._is_cleared = False
         """Whether this member has accounted for every process that may hold a lease in another cluster."""
         self._vouched: dict[ClusterId, float] = {}
@@ -58,6 +74,9 @@ class Witness:
         self._refused_at: dict[Endpoint, float] = {}
         self._closed_since: dict[Endpoint, float] = {}
         """When each address began to refuse connections."""
+        self._accounted_at: dict[Endpoint, float] = {}
+        """When each address last answered, or refused a connection."""
+        self._crashed: frozenset[Endpoint] = frozenset()
         self._aliases: set[Endpoint] = set()
         """The other listed addresses at which this process has answered itself."""
         self._lag = Lag()
@@ -89,6 +108,11 @@ class Witness:
             return f"the witness has not listed {self._context.me} for {VALIDITY * listing.wait:.0f} s"
         if self._is_cleared:
             return None
+        if rivals := ", ".join(map(str, self.siblings.find_rivals(now)[:NAMED])):
+            return (
+                f"the witness does not list {rivals}, where another cluster of this name may be working;"
+                " select the pods of all releases, or give each service its own cluster_name"
+            )
         if not listing.is_informed and listing.was_interrupted:
             return f"a look-up has failed or omitted this member in the last {listing.wait:g} s"
         if not listing.is_informed:
@@ -96,8 +120,19 @@ class Witness:
                 f"the witness has listed this member for less than {listing.wait:g} s; another cluster may"
                 " still be running exclusive work"
             )
-        silent = ", ".join(map(str, self._find_unaccounted(now)[:NAMED]))
-        return f"the witness has listed replicas that do not answer: {silent}" if silent else None
+        if silent := ", ".join(map(str, self._find_unaccounted(now)[:NAMED])):
+            return f"the witness has listed replicas that do not answer: {silent}"
+        return None if self.siblings.is_searched(now) else "the witness is still searching for other releases"
+
+    def find_silent(self, now: float) -> list[Endpoint]:
+        """Return the listed addresses outside of a working cluster that would hold up its next census."""
+        horizon = now - SILENCE * tolerated_delay(self._context.settings)
+        outsiders = self._find_outsiders(now) if self.is_cleared(now) else []
+        return [one for one in outsiders if self._silent_since.get(one, inf) < horizon]
+
+    def is_unrelated(self, address: Endpoint) -> bool:
+        """Return whether an address was only probed as a sibling, and may belong to another service."""
+        return address not in self._listing.recent and self.siblings.is_unrelated(address)
 
     def order_seeds(self, seeds: Sequence[Endpoint], now: float) -> list[Endpoint]:
         """Return the seeds with one first that can found a cluster, and that recognises itself.
@@ -111,18 +146,24 @@ class Witness:
             known.sort(key=lambda seed: seed not in self._silent_since)
         return sorted(known, key=lambda seed: not self._is_fresh(self._closed_since.get(seed, inf), now))
 
-    def on_list(self, addresses: Sequence[Endpoint], asked_at: float, now: float) -> None:
+    def on_list(
+        self, addresses: Sequence[Endpoint], asked_at: float, now: float, details: Details = NO_DETAILS
+    ) -> None:
         """Handle an answer of the platform: conclude the last round, and begin the next."""
         context = self._context
         listing = self._listing
         was_listed, was_informed, before = bool(listing.addresses), listing.is_informed, set(listing.recent)
-        if listing.record(addresses, asked_at, now):
+        if listing.record(addresses, asked_at, now, details.revision):
             context.stats["witness_lapses"] += was_listed
-            self.revoke()
+            if not listing.is_unchanged:  # otherwise no census can have dropped this member
+                self.revoke()
             self._answers.clear()
             self._silent_since.clear()
         if not was_informed or not before <= listing.recent.keys():
             self._refused_at.clear()  # a process may have started there, and a dropped member cleared it
+        if details.search is not None:
+            self.siblings.on_search(details.search, now)
+        self._crashed = details.crashed
         if addresses:
             lag = self._lag.measure(addresses, context.configuration, asked_at, now)
             if wait_for_lag(lag, context.settings) > listing.wait:
@@ -138,7 +179,7 @@ class Witness:
         self._closed_since.pop(ack.sender, None)
         if (address := self._questions.pop(ack.sequence, None)) is None:
             return
-        self._answers[address] = ack
+        self._answers[address], self._accounted_at[address] = ack, now
         self._refused_at.pop(address, None)
         self._closed_since.pop(address, None)
         if ack.cluster_name == self._context.outbox.cluster_name:
@@ -151,8 +192,9 @@ class Witness:
 
     def on_refused(self, address: Endpoint, now: float) -> None:
         """Record that no process listens at an address, as while a replica starts or crashes."""
+        self.siblings.on_refused(address)
         if address in self._listing.recent:
-            self._refused_at[address] = now
+            self._refused_at[address] = self._accounted_at[address] = now
             self._closed_since.setdefault(address, now)
             self._seek_clearance(now)
 
@@ -177,11 +219,14 @@ class Witness:
         self._silent_since = {one: self._silent_since.get(one, now) for one in targets}
         recent = self._listing.recent
         self._closed_since = {one: at for one, at in self._closed_since.items() if one in recent}
+        self._accounted_at = {one: at for one, at in self._accounted_at.items() if one in recent}
         self._aliases.intersection_update(recent)
         self._vouched = {one: at for one, at in self._vouched.items() if self._is_fresh(at, now)}
         self._questions = {1 + context.rng.getrandbits(NUMBER_BITS): one for one in targets}
         for number, address in self._questions.items():
             context.probe_address(address, number)
+        if not self._is_cleared and context.configuration is not None:
+            self.siblings.ask(now)
         self._seek_clearance(now)
 
     def _choose_targets(self, now: float) -> list[Endpoint]:
@@ -192,10 +237,16 @@ class Witness:
         if mine is not None and (context.quorum_lost or context.gossip is None):
             return [one for one in dict.fromkeys((*others, *mine.voters)) if one != context.me]
         if self._is_cleared and mine is not None:
-            return []
+            return self._find_outsiders(now)
         if len(others) <= ASKED_FOR_CLEARANCE or (mine is not None and listing.is_informed):
             return others
         return context.rng.sample(others, ASKED_FOR_CLEARANCE)
+
+    def _find_outsiders(self, now: float) -> list[Endpoint]:
+        """Return some listed addresses that are not in the view, and have shown no life for a whole wait."""
+        mine, horizon = self._context.configuration, now - self._listing.wait
+        others = (one for one in self._listing.addresses if mine is not None and one not in mine)
+        return [one for one in others if self._accounted_at.get(one, -inf) < horizon][:ASKED_FOR_CLEARANCE]
 
     def _seek_clearance(self, now: float) -> None:
         context, mine = self._context, self._context.configuration
@@ -204,6 +255,8 @@ class Witness:
         if self._is_vouched(mine, now):
             self._is_cleared = True
         elif self._is_fresh(self._asked_at, now) and not context.quorum_lost and self._is_complete(now):
+            if not self.siblings.is_searched(now) or self.siblings.find_rivals(now):
+                return
             self._is_cleared = True
             context.absence.begin_era()  # another cluster may have come and gone
 
@@ -241,12 +294,17 @@ class Witness:
             return False  # it may return with its file
         if (ack := self._answers.get(voter.endpoint)) is not None:
             return ack.node_id != voter.node_id
+        # neither sign is enough: a firewall may refuse connections, and it may be a sidecar that has exited
+        is_closed = not self._is_fresh(self._closed_since.get(voter.endpoint, inf), now)
+        if is_closed and voter.endpoint in self._crashed:
+            return True
         is_silent = not self._is_fresh(self._silent_since.get(voter.endpoint, inf), now)
         return is_silent and voter.endpoint not in self._listing.recent
 
     def _report_recovery(self, before: Configuration) -> None:
         """Notify the application if this process has left a cluster because its voters were unlisted."""
-        context, listed = self._context, frozenset(self._listing.addresses)
+        context = self._context
+        listed = frozenset(self._listing.addresses) - self._crashed.intersection(self._closed_since)
         gone = tuple(voter for voter in before.voters if voter not in listed)
         was_stuck = context.quorum_lost or self._ended is before or 2 * len(gone) >= before.voter_count
         if gone and was_stuck and not context.lineage.replaced(before.cluster_id):

@@ -8,26 +8,35 @@ import re
 import ssl
 import threading
 import weakref
+from contextlib import suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
+from itertools import islice
 from math import inf
 from pathlib import Path
 from time import sleep
+from typing import NamedTuple
 
 import httpx2
 from lightkube import ApiError, Client, ConfigError, KubeConfig
+from lightkube.operators import not_in
 from lightkube.resources.core_v1 import Pod
 
 from rapid.overlay.member import Endpoint
-from rapid.runtime.kubernetes.pods import list_replicas
+from rapid.protocol.recovery.siblings import Sibling
+from rapid.protocol.recovery.witness import Details
+from rapid.runtime.kubernetes.pods import find_pod, list_crashed, list_replicas, read_revision
+from rapid.runtime.kubernetes.releases import explain_risk, list_siblings, split_selector
 from rapid.runtime.services.clock import clock
+from rapid.runtime.witness import Platform
 from rapid.transport.daemon_thread import on_daemon_thread
 
 PAGE = 500
-TIMEOUT = httpx2.Timeout(4.0, connect=2.0)
-"""Short enough to replace a dead connection before a member's listing lapses."""
+TIMEOUT = 4.0
+"""The seconds for a response, unless a witness with a long wait allows more. A connection gets half."""
+UNFINISHED = {"status.phase": not_in(["Succeeded", "Failed"])}
 SESSION = 300.0
 """Seconds after which the credentials are read anew. lightkube keeps a token until it is rejected."""
 SHORT_PAUSE, LONGEST_PAUSE = 2, 60
@@ -60,12 +69,24 @@ class _DatedTransport(httpx2.HTTPTransport):
     """Keeps the server's time, so that all members see a grace period end at once."""
 
     date: datetime
+    timeout: float
 
     def handle_request(self, request: httpx2.Request) -> httpx2.Response:
+        request.extensions["timeout"] = httpx2.Timeout(self.timeout, connect=self.timeout / 2).as_dict()
         response = super().handle_request(request)
         text = response.headers.get("Date")
         self.date = parsedate_to_datetime(text) if text else datetime.now(UTC)
         return response
+
+
+def _create_context(authority: Path) -> ssl.SSLContext:
+    """Return a context that verifies the chain and the name, and accepts the same authorities as kubectl."""
+    context = ssl.create_default_context(cafile=authority)
+    # older clusters lack the key identifiers that Python 3.13 demands, and the file may hold an intermediate
+    context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+    # the same ciphers, but RSA keys from 1024 bits on
+    context.set_ciphers(":".join([*(one["name"] for one in context.get_ciphers()), "@SECLEVEL=1"]))
+    return context
 
 
 class _Session:
@@ -74,55 +95,112 @@ class _Session:
     def __init__(self, account: Path, namespace: str | None) -> None:
         try:
             config = KubeConfig.from_service_account(account)  # never a kubeconfig: it may name any cluster
-            context = ssl.create_default_context(cafile=account / "ca.crt")
+            context = _create_context(account / "ca.crt")
         except (ConfigError, KeyError, OSError) as error:
             raise FileNotFoundError(
                 f"no service account of Kubernetes in {account} ({error!r}); run this process in a pod, "
                 "with automountServiceAccountToken: true"
             ) from error
         self.transport = _DatedTransport(verify=context)
-        self.client = Client(config, timeout=TIMEOUT, trust_env=False, transport=self.transport)
+        self.client = Client(config, trust_env=False, transport=self.transport)
         self.namespace: str = namespace or self.client.namespace.strip()
         self.close = weakref.finalize(self, self.transport.close)
 
 
-class PodLister:
+class _Pods(NamedTuple):
+    items: list[Pod]
+    namespace: str
+    date: datetime
+    """The API server's time."""
+
+
+class PodLister(Platform):
     """A provider for any thread and event loop. Each call is one consistent read, or raises OSError."""
 
     def __init__(self, selector: str, port: int | str, namespace: str | None, account: Path) -> None:
-        self._selector, self._port, self._namespace, self._account = selector, port, namespace, account
+        self._selector, self._port = selector, port
+        self._reader, self._searcher = (_Reader(namespace, account) for _ in range(2))
+        self.risk = explain_risk(selector)
+
+    async def __call__(self) -> list[Endpoint]:
+        return await on_daemon_thread(lambda: self._list_replicas(self._reader.read(self._selector, TIMEOUT)))
+
+    async def describe(self, me: Endpoint, seconds: float) -> tuple[list[Endpoint], Details]:
+        return await on_daemon_thread(lambda: self._describe(me, max(seconds, TIMEOUT)))
+
+    async def find_siblings(self, me: Endpoint, seconds: float) -> list[Sibling]:
+        return await on_daemon_thread(lambda: self._find_siblings(me, max(seconds, TIMEOUT)))
+
+    def _describe(self, me: Endpoint, timeout: float) -> tuple[list[Endpoint], Details]:
+        pods = self._reader.read(self._selector, timeout)
+        found, own = self._list_replicas(pods), find_pod(pods.items, me, self._port, pods.date)
+        return found, Details(read_revision(own), list_crashed(pods.items, self._port, pods.date))
+
+    def _list_replicas(self, pods: _Pods) -> list[Endpoint]:
+        if found := list_replicas(pods.items, self._port, pods.date):
+            return found
+        problem = f"runs with an address and the port {self._port!r}" if pods.items else "exists"
+        raise OSError(f"no pod with the labels {self._selector!r} in namespace {pods.namespace} {problem}")
+
+    def _find_siblings(self, me: Endpoint, timeout: float) -> list[Sibling]:
+        others = self._read_others(timeout)
+        # afterwards, or a replica that is created in between would be a sibling
+        pods = self._searcher.read(self._selector, timeout)
+        if (own := find_pod(pods.items, me, self._port, pods.date)) is None:
+            return []
+        listed = set(list_replicas(pods.items, self._port, pods.date))
+        return [one for one in list_siblings(others, own, self._port, pods.date) if one.address not in listed]
+
+    def _read_others(self, timeout: float) -> list[Pod]:
+        """Return the pods of the namespace; if that is too much to ask, those with one of the labels."""
+        with suppress(OSError):
+            if len(found := self._searcher.read(None, timeout, PAGE).items) < PAGE:
+                return found
+        terms = split_selector(self._selector)
+        return (
+            [pod for term in terms for pod in self._searcher.read(term, timeout).items] if terms[1:] else []
+        )
+
+
+class _Reader:
+    """Sends one request at a time, from any thread."""
+
+    def __init__(self, namespace: str | None, account: Path) -> None:
+        self._namespace, self._account = namespace, account
         self._session: _Session | None = None
         self._renew_at = self._paused_until = -inf
         self._process, self._lock = os.getpid(), threading.Lock()
 
-    async def __call__(self) -> list[Endpoint]:
+    def read(self, selector: str | None, timeout: float, limit: int | None = None) -> _Pods:
+        """Return the unfinished pods that match a selector, or the first ``limit`` of them."""
         if self._process != os.getpid():  # the connection and the lock belong to the parent
             self._process, self._lock, self._session = os.getpid(), threading.Lock(), None
-        return await on_daemon_thread(self._look_up)
-
-    def _look_up(self) -> list[Endpoint]:
         _is_looking_up.set(True)
-        if not self._lock.acquire(timeout=SHORT_PAUSE):
+        if not (lock := self._lock).acquire(timeout=timeout / 2):
             raise TimeoutError("the API server of Kubernetes has not answered the last request yet")
         try:
             try:
-                return self._list()
+                return self._list(selector, timeout, limit)
             except OSError:
                 if not 0 < (pause := self._paused_until - clock()) <= SHORT_PAUSE:
                     raise
             sleep(pause)
-            return self._list()
+            return self._list(selector, timeout, limit)
         finally:
-            self._lock.release()
+            lock.release()
 
-    def _list(self) -> list[Endpoint]:
+    def _list(self, selector: str | None, timeout: float, limit: int | None) -> _Pods:
         if clock() < self._paused_until:
             raise OSError("the API server of Kubernetes has asked for a pause (Retry-After)")
         session = self._open_session()
+        session.transport.timeout = timeout
         try:
             # a key without a value reaches the server as it is written
-            labels = dict.fromkeys([self._selector])
-            pods = list(session.client.list(Pod, namespace=session.namespace, labels=labels, chunk_size=PAGE))
+            labels = None if selector is None else dict.fromkeys([selector])
+            pods = session.client.list(
+                Pod, namespace=session.namespace, labels=labels, fields=UNFINISHED, chunk_size=PAGE
+            )
+            return _Pods(list(islice(pods, limit)), session.namespace, session.transport.date)
         except ApiError as error:
             if (seconds := error.response.headers.get("Retry-After", "")).isdecimal():
                 self._paused_until = clock() + min(int(seconds), LONGEST_PAUSE)
@@ -132,10 +210,6 @@ class PodLister:
             raise ConnectionError(
                 f"cannot reach the API server of Kubernetes at {error.request.url.netloc.decode()}: {error!r}"
             ) from error
-        if found := list_replicas(pods, self._port, session.transport.date):
-            return found
-        problem = f"runs with an address and the port {self._port!r}" if pods else "exists"
-        raise OSError(f"no pod with the labels {self._selector!r} in namespace {session.namespace} {problem}")
 
     def _open_session(self) -> _Session:
         if self._session is None or clock() >= self._renew_at:

@@ -1,0 +1,121 @@
+"""Finds a cluster of the same name among processes that the witness does not list (docs/ownership.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from math import inf
+from typing import NamedTuple
+
+from rapid.overlay.bounded import BoundedDict
+from rapid.overlay.member import Endpoint
+from rapid.protocol.lease.drift import at_least
+from rapid.protocol.messages import ProbeAck
+from rapid.protocol.recovery.embargo import tolerated_delay
+from rapid.protocol.recovery.node_context import NodeContext
+
+SEARCH_VALIDITY = 0.5
+"""The fraction of the witness's wait for which a search is recent enough for a census."""
+REMEMBERED = 4096
+NUMBER_BITS = 48
+
+
+class Sibling(NamedTuple):
+    """An address that the witness does not list, although the platform may run the same service there."""
+
+    address: Endpoint
+    is_older: bool
+    """Whether the platform has created it before this replica."""
+    has_same_owner: bool
+    """Whether it belongs to the same Deployment, or a similar object."""
+
+
+class SiblingSearch(NamedTuple):
+    """The siblings that the platform has shown to a search that began ``at`` this time."""
+
+    at: float
+    found: Sequence[Sibling]
+
+
+@dataclass(slots=True)
+class _Record:
+    sibling: Sibling
+    number: int
+    first_asked: float
+    is_rival: bool | None = None
+    """None until it answers or refuses a connection."""
+
+
+class Siblings:
+    """The rule **Sibling**: no census is complete while an unlisted cluster of the same name may work.
+
+    The probes do not name this cluster, and their answers bypass the ranking, so the two never merge.
+    """
+
+    def __init__(self, context: NodeContext, wait: float) -> None:
+        self._context = context
+        self._wait = wait
+        self._valid_until = inf
+        """When the last search is outdated. A platform that cannot search has no siblings."""
+        self._records: dict[Endpoint, _Record] = {}
+        self._asked = BoundedDict[int, Endpoint](REMEMBERED)
+        self._rivals: dict[Endpoint, float] = {}
+        """When the work at each rival's address has certainly ended, unless it is found again."""
+
+    def on_search(self, search: SiblingSearch, now: float) -> None:
+        self._valid_until = search.at + SEARCH_VALIDITY * self._wait
+        known, self._records = self._records, {}
+        for sibling in search.found if now < self._valid_until else ():
+            self._records[sibling.address] = known.get(sibling.address) or _Record(
+                sibling, 1 + self._context.rng.getrandbits(NUMBER_BITS), now
+            )
+
+    def ask(self, now: float) -> None:
+        """Probe the siblings. A rival stays one until it answers otherwise, refuses, or is not found."""
+        self._rivals = {address: until for address, until in self._rivals.items() if now < until}
+        for address, record in self._records.items():
+            if record.is_rival:
+                self._rivals[address] = now + at_least(self._wait)
+            self._asked[record.number] = address
+            self._context.probe_without_position(address, record.number)
+
+    def on_ack(self, ack: ProbeAck, now: float) -> bool:
+        """Return whether this answers a probe of a sibling, and handle it if so."""
+        if (address := self._asked.get(ack.sequence)) is None:
+            return False
+        if (record := self._records.get(address)) is not None:
+            record.is_rival = self._is_rival(record.sibling, ack)
+            if record.is_rival:
+                self._rivals[address] = now + at_least(self._wait)
+        return True
+
+    def on_refused(self, address: Endpoint) -> None:
+        if (record := self._records.get(address)) is not None:
+            record.is_rival = False
+
+    def is_unrelated(self, address: Endpoint) -> bool:
+        """Return whether this address was probed only because it might belong to this service."""
+        record = self._records.get(address)
+        return address in self._asked.values() and not (record is not None and record.sibling.has_same_owner)
+
+    def find_rivals(self, now: float) -> list[Endpoint]:
+        """Return the addresses at which another cluster of this service works, or may work."""
+        # silence proves nothing, because a new release may have another secret or network policy
+        silent = (one.sibling for one in self._records.values() if self._is_silent(one, now))
+        found = [address for address, until in self._rivals.items() if now < until]
+        return found + [one.address for one in silent if one.has_same_owner and one.is_older]
+
+    def is_searched(self, now: float) -> bool:
+        """Return whether the last search is recent, and each sibling has answered or has had the time to."""
+        unknown = (one for one in self._records.values() if one.is_rival is None)
+        return now < self._valid_until and all(self._is_silent(one, now) for one in unknown)
+
+    def _is_rival(self, sibling: Sibling, ack: ProbeAck) -> bool:
+        mine, name = self._context.configuration, self._context.outbox.cluster_name
+        is_same_service = ack.cluster_name == name and bool(name or sibling.has_same_owner)
+        is_elsewhere = bool(ack.size) and (mine is None or ack.cluster_id != mine.cluster_id)
+        # of two clusters that both wait, the one with the oldest replica goes first
+        return is_same_service and is_elsewhere and (ack.cleared or sibling.is_older)
+
+    def _is_silent(self, record: _Record, now: float) -> bool:
+        return record.is_rival is None and now > record.first_asked + tolerated_delay(self._context.settings)
