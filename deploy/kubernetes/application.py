@@ -61,4 +61,5 @@ app = Starlette(
 )
 
 if __name__ == "__main__":
-    uvicorn.run(app, host=os.environ["POD_IP"], port=8000, access_log=False, timeout_graceful_shutdown=5)
+    # an empty host includes loopback, to which kubectl port-forward connects
+    uvicorn.run(app, host="", port=8000, access_log=False, timeout_graceful_shutdown=5)

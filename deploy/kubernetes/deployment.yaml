@@ -74,7 +74,8 @@ spec:
         - name: shop
           image: example.org/rapid-agent:0.6.0.dev0
           command: [uvicorn, "web:app", --app-dir=/opt/example]
-          args: ["--host=$(POD_IP)", --timeout-graceful-shutdown=10, --no-access-log]
+          # An empty host includes loopback, to which kubectl port-forward connects.
+          args: [--host=, --timeout-graceful-shutdown=10, --no-access-log]
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
@@ -82,8 +83,13 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: CLUSTER_NAME
               value: shop.$(POD_NAMESPACE)
+            # labels that all releases share, so no version
             - name: SELECTOR
               value: app.kubernetes.io/name=shop
+            # Work continues through an outage of the API server of half this time. A longer wait also delays
+            # the first work of a new cluster, and the recovery from the loss of half of the replicas.
+            - name: WITNESS_WAIT
+              value: 14s
             # Each worker is a member. Add a port for each further one: {name: rapid-2, containerPort: 7401}, ...
             - name: WEB_CONCURRENCY
               value: "1"

@@ -34,9 +34,10 @@ async def work(shard: str, token: rapid.FencingToken) -> None:
 
 
 async def bind(port: int) -> rapid.Cluster:
+    pods = discovery.kubernetes(os.environ["SELECTOR"], port="rapid*")
     cluster = rapid.Cluster(
         rapid.Endpoint(os.environ["POD_IP"], port),
-        seeds=discovery.witness(discovery.kubernetes(os.environ["SELECTOR"], port="rapid*")),
+        seeds=discovery.witness(pods, wait=os.environ.get("WITNESS_WAIT")),
         cluster_name=os.environ["CLUSTER_NAME"],
         tls=rapid.TLS.from_environment(),
     )

@@ -34,6 +34,22 @@ groups:
           summary: "{{ $value }} items of {{ $labels.kind }} '{{ $labels.name }}' have no worker"
           description: No member is eligible for them. Start a member that runs this work.
 
+      - alert: RapidWorkBlocked
+        expr: rapid_work_blocked == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a quorum, but cannot run exclusive work"
+          description: Its status and its log give the reason, such as an outage of the witness or a second cluster.
+
+      - alert: RapidWorkHung
+        expr: rapid_work_hung == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The work of {{ $labels.kind }} '{{ $labels.name }}' hangs on {{ $labels.instance }}"
+          description: Its event loop or its job makes no progress. Look for code that blocks, or restart the process.
+
       - alert: RapidExclusiveWorkOverran
         expr: increase(rapid_exclusive_overruns_total[15m]) > 0
         labels: {severity: critical}

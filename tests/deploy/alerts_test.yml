@@ -67,6 +67,34 @@ tests:
               summary: 4 items of shards 'orders' have no worker
               description: No member is eligible for them. Start a member that runs this work.
 
+  - name: blocked work fires, and the first wait of a new cluster does not
+    interval: 30s
+    input_series:
+      - {series: 'rapid_work_blocked{job="j", instance="a"}', values: "0 1x10"}
+      - {series: 'rapid_work_blocked{job="j", instance="b"}', values: "0 0 0 0 1 0x6"}
+    alert_rule_test:
+      - alertname: RapidWorkBlocked
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: j, instance: a}
+            exp_annotations:
+              summary: a has a quorum, but cannot run exclusive work
+              description: Its status and its log give the reason, such as an outage of the witness or a second cluster.
+
+  - name: work that hangs fires, and a short stall does not
+    interval: 30s
+    input_series:
+      - {series: 'rapid_work_hung{job="j", instance="a", kind="shards", name="orders"}', values: "0 1x10"}
+      - {series: 'rapid_work_hung{job="j", instance="b", kind="shards", name="orders"}', values: "0x4 1 1 0x4"}
+    alert_rule_test:
+      - alertname: RapidWorkHung
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: j, instance: a, kind: shards, name: orders}
+            exp_annotations:
+              summary: The work of shards 'orders' hangs on a
+              description: Its event loop or its job makes no progress. Look for code that blocks, or restart the process.
+
   - name: the first overrun fires, and a restart that resets the counter does not
     interval: 1m
     input_series:

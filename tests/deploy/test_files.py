@@ -236,9 +236,10 @@ def test_the_build_context_has_every_file_that_the_image_needs() -> None:
     text = (DEPLOY / "Containerfile").read_text(encoding="utf-8")
     ignored = (DEPLOY / "Containerfile.dockerignore").read_text(encoding="utf-8").split()
     kept = {line[1:] for line in ignored if line.startswith("!")}
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    whole = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    project, packaged = whole["project"], whole["tool"]["hatch"]["build"]["targets"]["wheel"]["only-include"]
     copied = re.findall(r"^COPY (deploy/\S+)", text, re.MULTILINE)
-    assert kept == {"pyproject.toml", "rapid", project["readme"], *project["license-files"], *copied}
+    assert kept == {"pyproject.toml", *packaged, project["readme"], *project["license-files"], *copied}
     (extras,) = re.findall(r"/source\[(.*)\]", text)
     assert set(extras.split(",")) <= set(project["optional-dependencies"])
     assert re.search(r"^USER [1-9]", text, re.MULTILINE)

@@ -77,6 +77,15 @@ def test_all_pods_are_listed_in_one_page_or_many(api, provider, monkeypatch, siz
     assert len(asyncio.run(provider())) == size
 
 
+def test_the_server_leaves_out_finished_pods(api, provider):
+    size = grow(api, 3)
+    for name, phase in (("p0", "Failed"), ("p1", "Succeeded")):
+        api.request("PATCH", f"{PODS}/{name}/status", {"status": {"phase": phase}})
+    assert len(provider.provide._reader.read("app=shop", 60).items) == size - 2
+    for pod in api.items(PODS):
+        api.request("DELETE", f"{PODS}/{pod['metadata']['name']}")
+
+
 def test_a_rejected_token_is_read_anew(api, provider, tmp_path):
     size = grow(api, 1)
 

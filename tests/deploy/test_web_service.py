@@ -11,6 +11,7 @@ from math import inf
 
 import pytest
 
+from .kubernetes.control_plane import PODS
 from .kubernetes.installation import SHARDS, WORKLOADS, Installation, install, is_rolled_out
 from .kubernetes.load import Load
 from .kubernetes.terms import overlaps
@@ -75,6 +76,9 @@ def test_first_start(shop):
     shop.scale(1)
     assert shop.problems() == []
     shop.report_work(shop.node.workers[0].started_at, "the container's start")
+    (pod,) = shop.pods().values()
+    as_port_forward = "import socket; socket.create_connection(('127.0.0.1', 8000))"
+    assert pod.execute("python", "-c", as_port_forward) == 0
 
 
 def test_1_then_5_then_2_replicas_keep_their_cluster(shop):
@@ -86,7 +90,7 @@ def test_1_then_5_then_2_replicas_keep_their_cluster(shop):
     rate = len(verbs) / (time.time() - oldest.started_at)
     print(f"\n{rate:.2f} requests a second from one member")
     assert set(verbs) == {"list"}
-    assert rate < 1.2
+    assert rate < 1.2 + 20 / (time.time() - oldest.started_at)  # a new cluster also searches for siblings
 
 
 def test_a_rollout(shop):
@@ -111,6 +115,28 @@ def test_a_release_that_cannot_join_stalls(shop, variable):
     assert shop.scale(2) == before
     assert shop.pods() == healthy
     assert {term.pod for term in shop.terms()} == {term.pod for term in terms}
+
+
+def test_a_selector_with_the_version_gives_no_second_owner(shop):
+    def release(version):
+        labels = {"app.kubernetes.io/name": "shop", "app.kubernetes.io/version": version}
+        selector = ",".join(f"{key}={value}" for key, value in labels.items())
+        container = {"name": "shop", "env": [{"name": "SELECTOR", "value": selector}]}
+        template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
+        # the old pods stay for longer than a new cluster waits
+        patch = {"spec": {"minReadySeconds": 30, "template": template}}
+        shop.kubectl("patch", "deployment/shop", f"--patch={json.dumps(patch)}")
+
+    before, old = shop.scale(1), shop.pods()
+    release("2")
+    shop.wait(lambda: len(shop.pods()) == 2)
+    (new,) = (worker for name, worker in shop.pods().items() if name not in old)
+    shop.wait(lambda: "another cluster of this name" in str(new.health))
+    assert "app.kubernetes.io/version=2" in new.log.read_text()
+    assert shop.scale(1) != before
+    shop.kubectl("patch", "deployment/shop", '--patch={"spec": {"minReadySeconds": 0}}')
+    shop.kubectl("rollout", "undo", "deployment/shop")
+    shop.scale(1)
 
 
 def test_two_workers_share_each_pod(shop):
@@ -152,6 +178,33 @@ def test_a_restart_of_the_api_server_pauses_only_exclusive_work(shop):
     assert shop.scale(2) == before
     assert shop.problems() == problems
     shop.report_work(returned_at, "the API server's return")
+
+
+def test_a_pod_that_the_node_controller_has_marked_unready_works_again(shop):
+    before = shop.scale(2)
+    name = next(iter(shop.pods()))
+    conditions = [{"type": "Ready", "status": "False"}, {"type": "ContainersReady", "status": "True"}]
+    shop.api.request("PATCH", f"{PODS}/{name}/status", {"status": {"conditions": conditions}})
+    shop.wait(
+        lambda: shop.api.request("GET", f"{PODS}/{name}")["status"]["conditions"][0]["status"] == "True"
+    )
+    assert shop.scale(2) == before
+
+
+@pytest.mark.timeout(900)
+def test_a_long_wait_keeps_work_running_through_five_minutes_without_the_api_server(shop):
+    before = shop.scale(2)
+    shop.release(env=[{"name": "WITNESS_WAIT", "value": "12m"}])
+    assert shop.scale(2) == before
+    terms, problems = shop.terms(), shop.problems()
+    with shop.api.stopped():
+        time.sleep(300)
+    time.sleep(30)  # the node controller may now mark the pods as lost, until the kubelet corrects that
+    assert shop.scale(2) == before
+    assert shop.terms() == terms, "no shard has stopped or moved"
+    shop.kubectl("rollout", "undo", "deployment/shop")
+    assert shop.scale(2) == before
+    assert shop.problems() == problems
 
 
 def test_the_printed_role_replaces_a_missing_one(shop):

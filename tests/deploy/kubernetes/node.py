@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from datetime import UTC, datetime
@@ -14,6 +15,8 @@ from .pod_network import PodNetwork
 from .pod_worker import PodWorker
 
 HOSTS = ("host-a", "host-b")
+STATUS_PERIOD = 10.0
+"""Seconds between the kubelet's comparisons of its pods' statuses with those in the API."""
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
 POLICIES = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies"
 
@@ -30,6 +33,7 @@ class Node:
         self.slices: list[Resource] = []
         self._hosts = HOSTS
         """The hosts that are not lost."""
+        self._compared_at = 0.0
         self._stopping = threading.Event()
         self._threads = ThreadPoolExecutor(max_workers=64)
         self._tasks: list[Future[None]] = []
@@ -98,6 +102,11 @@ class Node:
                 worker.aborted = True
             if worker.aborted or "deletionTimestamp" in pods[worker.uid]["metadata"]:
                 worker.deleted.set()
+        if time.monotonic() > self._compared_at + STATUS_PERIOD:
+            self._compared_at = time.monotonic()
+            for worker in self.workers:
+                if worker.uid in pods:
+                    worker.compare(pods[worker.uid])
         present = {worker.address: worker.pod for worker in self.workers if worker.uid in pods}
         self._network.enforce(self._api.items(POLICIES), present)
         self.slices = self._api.items(SLICES)

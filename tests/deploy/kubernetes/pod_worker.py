@@ -25,6 +25,8 @@ from .pod_network import PodNetwork, port_number
 
 BACKOFF = 10.0
 """Seconds before a container that has ended is started again."""
+STATUS_DELAY = 2.0
+"""Seconds after a container's start at which the kubelet reports it, and with it the pod's address."""
 
 
 class PodWorker:
@@ -64,11 +66,11 @@ class PodWorker:
     def run(self) -> None:
         with closing(self._namespace):
             mounts = list(self._prepare_mounts())
-            self._report(ready=False, state="waiting")
             while not self.deleted.is_set():
                 self.started_at = time.time()
                 self._container = container = self._start(mounts)
                 try:
+                    self.deleted.wait(STATUS_DELAY)
                     self._report(ready=False)
                     self._supervise(container)
                 finally:
@@ -98,6 +100,12 @@ class PodWorker:
     def mark_unready(self) -> None:
         """Do what the node controller does to the pods of a host that has stopped reporting."""
         self._report(ready=False)
+
+    def compare(self, pod: Resource) -> None:
+        """Report again if the API has another ``Ready``, as after the node controller missed heartbeats."""
+        found = [one["status"] for one in pod["status"].get("conditions", ()) if one["type"] == "Ready"]
+        if self._reported is not None and found != [str(self._reported[0])] and not self.is_lost:
+            self._reported = None  # the next readiness probe reports
 
     def _supervise(self, container: Container) -> None:
         """Probe the container until it ends, fails a probe, or the pod is deleted."""
