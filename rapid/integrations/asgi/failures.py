@@ -66,7 +66,8 @@ async def _run_error_handler(error: Exception, scope: Scope, receive: Receive, s
         raise error
 
     app: Any = scope.get("app")
-    if isinstance(app, getattr(sys.modules.get("starlette.applications"), "Starlette", ())):
+    kind: Any = getattr(sys.modules.get("starlette.applications"), "Starlette", ())
+    if isinstance(app, kind):
         found = [handler for key, handler in app.exception_handlers.items() if key in (500, Exception)]
         layer = sys.modules["starlette.middleware.errors"].ServerErrorMiddleware
         await layer(fail, handler=found[-1] if found else None, debug=app.debug)(scope, receive, send)

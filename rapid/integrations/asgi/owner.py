@@ -219,7 +219,8 @@ class Owner:
         response = Recorder(body, self._body_limit, caller.gone, caller.watch, begin)
         task = create_guarded_task(run())
         try:
-            await asyncio.wait([task, early], return_when=asyncio.FIRST_COMPLETED)
+            either: list[asyncio.Future[Any]] = [task, early]
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
             if early.done():
                 return early.result()
             if (error := task.result()) is not None:

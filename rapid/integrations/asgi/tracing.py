@@ -43,18 +43,19 @@ class Trace:
 
     def needs_route(self, scope: Scope) -> bool:
         """Return whether anything records the request's name."""
-        return self._sentry is not None or self._span is not None or "fastapi.telemetry" in scope
+        return "trace" in self.forwarding or "fastapi.telemetry" in scope
 
     def name(self, scope: Scope, route: str) -> None:
         """Name the request by its route. The router would do that, but it runs only on the owner."""
         self.forwarding["route"] = route
-        if self._sentry is not None:
+        if _SENTRY in self.forwarding.get("trace", ()):
             self._scopes[1].set_transaction_name(route, source="route")
         is_server = getattr(getattr(self._span, "kind", None), "name", None) == "SERVER"
         if is_server and "http.route" not in (self._span.attributes or ()):
             self._span.update_name(_name_span(scope, route))
             self._span.set_attribute("http.route", route)
-        if hasattr(telemetry := scope.get("fastapi.telemetry"), "route"):
+        telemetry: Any = scope.get("fastapi.telemetry")
+        if hasattr(telemetry, "route"):
             telemetry.route = route  # the label of FastAPI's own metrics
 
     @contextmanager

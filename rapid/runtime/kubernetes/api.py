@@ -17,7 +17,7 @@ from itertools import islice
 from math import inf
 from pathlib import Path
 from time import sleep
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import httpx2
 from lightkube import ApiError, Client, ConfigError, KubeConfig
@@ -36,7 +36,7 @@ from rapid.transport.daemon_thread import on_daemon_thread
 PAGE = 500
 TIMEOUT = 4.0
 """The seconds for a response, unless a witness with a long wait allows more. A connection gets half."""
-UNFINISHED = {"status.phase": not_in(["Succeeded", "Failed"])}
+UNFINISHED: dict[str, Any] = {"status.phase": not_in(["Succeeded", "Failed"])}
 SESSION = 300.0
 """Seconds after which the credentials are read anew. lightkube keeps a token until it is rejected."""
 SHORT_PAUSE, LONGEST_PAUSE = 2, 60

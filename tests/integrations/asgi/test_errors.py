@@ -9,10 +9,14 @@ import logging
 from collections import Counter
 from contextvars import ContextVar
 
+import fastapi
 import pytest
 from fastapi import APIRouter, BackgroundTasks, FastAPI, WebSocket
 from fastapi.responses import JSONResponse, StreamingResponse
-from opentelemetry import trace
+from opentelemetry import metrics, trace
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -115,6 +119,19 @@ async def test_an_exception_reaches_the_trace_and_the_log_once(network, spans, c
                     assert (child.name, child.parent.span_id) == (server.name, server.context.span_id), case
                 if case == ("a", "http", "now"):  # the handler runs in the request's context
                     assert sent[1]["body"] == b'["now",%d]' % server.context.trace_id
+
+
+@virtual
+async def test_the_metrics_of_fastapi_have_the_route_once(network, monkeypatch):
+    if not hasattr(fastapi, "telemetry"):
+        pytest.skip("this FastAPI has no telemetry of its own")
+    provider = MeterProvider([reader := InMemoryMetricReader()], Resource({}))  # detection needs threads
+    monkeypatch.setattr(metrics, "get_meter_provider", lambda: provider)
+    async with replicas(network) as (a, b):
+        await a.client.post(f"/t/{b.key}")
+    found = reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
+    (point,) = next(one.data.data_points for one in found if one.name == "http.server.request.duration")
+    assert (point.count, point.attributes["http.route"]) == (1, "/t/{key}")
 
 
 @virtual
