@@ -118,24 +118,25 @@ def test_a_release_that_cannot_join_stalls(shop, variable):
 
 
 def test_a_selector_with_the_version_gives_no_second_owner(shop):
-    def release(version):
+    def release(version, pause):
         labels = {"app.kubernetes.io/name": "shop", "app.kubernetes.io/version": version}
         selector = ",".join(f"{key}={value}" for key, value in labels.items())
         container = {"name": "shop", "env": [{"name": "SELECTOR", "value": selector}]}
         template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
-        # the old pods stay for longer than a new cluster waits
-        patch = {"spec": {"minReadySeconds": 30, "template": template}}
+        patch = {"spec": {"minReadySeconds": pause, "template": template}}
         shop.kubectl("patch", "deployment/shop", f"--patch={json.dumps(patch)}")
 
+    shop.scale(1)
+    release("1", 0)
     before, old = shop.scale(1), shop.pods()
-    release("2")
+    release("2", 30)  # the old pod stays for longer than a new cluster waits
     shop.wait(lambda: len(shop.pods()) == 2)
     (new,) = (worker for name, worker in shop.pods().items() if name not in old)
     shop.wait(lambda: "another cluster of this name" in str(new.health))
     assert "app.kubernetes.io/version=2" in new.log.read_text()
     assert shop.scale(1) != before
     shop.kubectl("patch", "deployment/shop", '--patch={"spec": {"minReadySeconds": 0}}')
-    shop.kubectl("rollout", "undo", "deployment/shop")
+    shop.release(env=[{"name": "SELECTOR", "value": "app.kubernetes.io/name=shop"}])
     shop.scale(1)
 
 

@@ -92,7 +92,7 @@ class Api:
             text = response.read().decode()
         if response.status >= 300:
             raise Refused(response.status, text)
-        return dict(json.loads(text))
+        return {} if text == "ok" else dict(json.loads(text))
 
     def items(self, path: str) -> list[Resource]:
         return list(self.request("GET", path)["items"])
@@ -164,6 +164,7 @@ def control_plane(directory: Path) -> Iterator[Api]:
 
         api.stop_server, api.start_server = stop_server, lambda: start(api_server, until=PODS)
         start(etcd, api_server, until="/api/v1/namespaces/default")
+        start(until="/healthz")  # the controller manager waits only 10 s for that
         start(controllers, until="/api/v1/namespaces/default/serviceaccounts/default")
         yield api
 
