@@ -153,6 +153,19 @@ async def test_quorum_lost_and_work_blocked_with_a_witness(network):
     await heals(network, finding, survivor.address)
 
 
+@virtual
+async def test_an_unlisted_member_that_was_removed_is_sent_to_the_platform(network):
+    service = Deployment(network)
+    service.scale(3)
+    await service.settle()
+    service.set_listed(unlisted := service.pods[0], False)
+    addresses = [pod.address for pod in service.pods]
+    finding = await find(network, "not_a_member", *addresses)
+    assert ("platform" in finding.remedy, "seeds" in finding.remedy) == (True, False)
+    service.set_listed(unlisted, True)
+    await service.settle()
+
+
 @pytest.mark.each_value
 @with_and_without_state
 @pytest.mark.parametrize("is_outranked", [False, True])

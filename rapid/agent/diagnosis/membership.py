@@ -21,7 +21,7 @@ _FLAPPING_REMEDIES = {
     "refused": f"{_ENDS} If it has not ended, look for a firewall that rejects connections to it.",
     "replaced": _ENDS,
     "unhealthy": "Find out why it fails the application's health check.",
-    "starved": "Check the firewalls and routes from it to the voters.",
+    "starved": "Check the firewalls and routes from it to the voters, and that any witness lists it.",
 }
 _SILENCE_REMEDY = (
     "Check its host for restarts, pauses and overload, and its links for packet loss and firewalls."
@@ -172,6 +172,8 @@ def find_outsiders(facts: Facts) -> Iterator[Finding]:
             remedy = (
                 "Restore the quorum first, because no process can join without it. Keep this process running."
             )
+        elif reports[0]["witness"] and ("witness" in reason or REMOVAL_REASONS["starved"] in reason):
+            remedy = "Check that it can ask the platform, and that the platform lists it."
         text = f"Outside the view, and {state}: {name_some(reports)}. The reason: {reason}."
         is_lasting = any(it["evictions"] or (it["uptime"] > YOUNG and state != "closed") for it in reports)
         addresses = list_addresses(reports)
