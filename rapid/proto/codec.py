@@ -238,6 +238,8 @@ def _pack_join_request(message: JoinRequest) -> pb.JoinRequest:
         attempt=message.attempt,
         candidate=message.candidate,
         cluster_name=message.cluster_name,
+        to_seed=message.to_seed,
+        abstains=message.abstains,
     )
 
 
@@ -253,6 +255,8 @@ def _unpack_join_request(raw: pb.JoinRequest, sender: Endpoint) -> JoinRequest:
         raw.attempt,
         raw.candidate,
         cluster_name=read_name(raw.cluster_name),
+        to_seed=raw.to_seed,
+        abstains=raw.abstains,
     )
 
 

@@ -290,7 +290,7 @@ class ProbeAck(_message.Message):
     def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ..., leaseless: _Optional[bool] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
-    __slots__ = ("node_id", "protocol", "k", "h", "l", "expected_cluster_id", "attempt", "candidate", "cluster_name")
+    __slots__ = ("node_id", "protocol", "k", "h", "l", "expected_cluster_id", "attempt", "candidate", "cluster_name", "to_seed", "abstains")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     K_FIELD_NUMBER: _ClassVar[int]
@@ -300,6 +300,8 @@ class JoinRequest(_message.Message):
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     CANDIDATE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
+    TO_SEED_FIELD_NUMBER: _ClassVar[int]
+    ABSTAINS_FIELD_NUMBER: _ClassVar[int]
     node_id: bytes
     protocol: int
     k: int
@@ -309,7 +311,9 @@ class JoinRequest(_message.Message):
     attempt: int
     candidate: bool
     cluster_name: str
-    def __init__(self, node_id: _Optional[bytes] = ..., protocol: _Optional[int] = ..., k: _Optional[int] = ..., h: _Optional[int] = ..., l: _Optional[int] = ..., expected_cluster_id: _Optional[bytes] = ..., attempt: _Optional[int] = ..., candidate: _Optional[bool] = ..., cluster_name: _Optional[str] = ...) -> None: ...
+    to_seed: bool
+    abstains: bool
+    def __init__(self, node_id: _Optional[bytes] = ..., protocol: _Optional[int] = ..., k: _Optional[int] = ..., h: _Optional[int] = ..., l: _Optional[int] = ..., expected_cluster_id: _Optional[bytes] = ..., attempt: _Optional[int] = ..., candidate: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., to_seed: _Optional[bool] = ..., abstains: _Optional[bool] = ...) -> None: ...
 
 class JoinReply(_message.Message):
     __slots__ = ("status", "cluster_id", "version", "observers", "detail", "node_id", "attempt", "old_observers", "recent", "cluster_name", "hold", "remembers", "crowd")

@@ -117,7 +117,8 @@ class JoinRequest:
 
     ``expected_cluster_id`` is the cluster to join, if it matters. ``candidate``: the sender wants to found a
     cluster and asks for a vote. The reply repeats ``attempt``, because a seed may answer from another
-    address.
+    address. ``to_seed``: the receiver is one of the sender's seeds. ``abstains``: the sender cannot be a
+    candidate, so higher seeds need not wait for it.
     """
 
     sender: Endpoint
@@ -130,6 +131,8 @@ class JoinRequest:
     attempt: int = 0
     candidate: bool = False
     cluster_name: str = ""
+    to_seed: bool = False
+    abstains: bool = False
 
 
 @dataclass(slots=True)
@@ -138,7 +141,7 @@ class JoinReply:
 
     ``observers`` are K endpoints in ring order (``SAFE_TO_JOIN``, ``ADDRESS_IN_USE``), those that refuse the
     joiner (``UNREACHABLE``), or members of the cluster that has evicted the sender (``NOT_A_MEMBER``).
-    With ``NOT_A_MEMBER`` or ``GRANTED``, ``cluster_id`` is the sender's cluster, which can never agree again.
+    With ``NOT_A_MEMBER`` or ``GRANTED``, ``cluster_id`` is a cluster that can never agree again.
     ``node_id`` is the sender's. ``attempt`` is that of the request, or 0. ``old_observers`` are
     the observers of the earlier process at the address (``ADDRESS_IN_USE``). ``recent`` and ``embargo`` are
     as in a :class:`Probe`. ``remembers``: the sender is a voter whose state file names a cluster, so the

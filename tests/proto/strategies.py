@@ -181,6 +181,8 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             numbers,
             st.booleans(),
             cluster_name=names,
+            to_seed=st.booleans(),
+            abstains=st.booleans(),
         ),
         JoinReply: whole(
             JoinReply,
