@@ -119,6 +119,13 @@ class Node:
         return state.reason if isinstance(state, Joining | Rejoining | Membership) and state.timer else None
 
     @property
+    def founding_problem(self) -> str | None:
+        """Why no cluster has replaced this process' ended one: empty if unknown, None unless it has ended."""
+        state = self._parts.state
+        has_ended = isinstance(state, Membership | Rejoining) and state.has_ended
+        return self._parts.replacement.obstacle if has_ended and self._context.witness is None else None
+
+    @property
     def wanted(self) -> Member | None:
         """This process as :meth:`update` asks for it; None once the members have agreed on that."""
         return self._context.wanted
@@ -454,6 +461,7 @@ class Node:
         if refused:
             self._follow_monitor(self._parts.monitor.on_refused(endpoint, now), now)
             self._parts.join_handler.on_refused(endpoint)
+            self._parts.replacement.on_refused(endpoint)
             if self._context.witness is not None:
                 self._context.witness.on_refused(endpoint, now)
         settle(self._parts, now)

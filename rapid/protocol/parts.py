@@ -15,9 +15,9 @@ from rapid.protocol.admission.reexamination import Reexamination
 from rapid.protocol.applier import Applier, Apply
 from rapid.protocol.catch_up import CatchUp
 from rapid.protocol.context import Context
-from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import TrustedClusters
 from rapid.protocol.join.join_attempt import JoinAttempt
+from rapid.protocol.join.replacement import Replacement
 from rapid.protocol.membership import Membership
 from rapid.protocol.messages import ObserveRequest
 from rapid.protocol.recovery.rivals import Rivals
@@ -52,8 +52,7 @@ class Parts:
         )
         self.join_handler = JoinHandler(context, self.monitor, checks=options.checks)
         self.reexamination = Reexamination(context)
-        self.next_election = BootstrapElection(context.me, options.bootstrap_expect, settings)
-        """This process' vote for the founder of the next cluster, once most voters of this one have ended."""
+        self.replacement = Replacement(context)
         self.catch_up = CatchUp(context)
         self.search = Search(context)
         self.rivals = Rivals(context, self.search)

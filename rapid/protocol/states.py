@@ -76,6 +76,12 @@ class Rejoining:
         assert waits_for is not None, "an evicted process is checked, and then joins"
         return waits_for.reason
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether the cluster that has evicted this process can never agree again."""
+        former = None if self.attempt is None else self.attempt.former
+        return former is not None and former.has_ended
+
     def on_probed(self, former_member: Endpoint) -> None:
         """Ask this peer as well from now on. It is in a cluster, and may be the only way into it."""
         if self.check is not None:

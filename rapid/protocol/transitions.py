@@ -75,7 +75,9 @@ def found(
             parts.rivals.report(context.me, ClusterSummary(cluster_id, 1), now, merging=True)
         context.embargo.reset(now, recent=True)
         parts.rivals.on_joined(cluster_id, now)
+        needed = parts.replacement.count_needed_members()
         enter(parts, Configuration.of(cluster_id, 1, everyone, k), (), now)
+        context.absence.await_members(needed)
         return
     successor = Configuration.of(cluster_id, predecessor.version + 1, everyone, k, predecessor.values)
     notice = NewClusterForced(
@@ -186,6 +188,7 @@ def settle(parts: Parts, now: float) -> None:
     state, context = parts.state, parts.context
     if not isinstance(state, Membership):
         parts.applier.cancel()
+        settle_outsider(parts, now)
         return
     if state.move is not None and state.move.failure is not None:
         fail_move(parts, state, state.move.failure, now)
@@ -213,6 +216,15 @@ def settle(parts: Parts, now: float) -> None:
             parts.search.schedule(now)
         if state.has_ended:
             on_cluster_ended(parts, state, now)
+
+
+def settle_outsider(parts: Parts, now: float) -> None:
+    """Let an evicted process take part in replacing its cluster, once that has ended."""
+    state = parts.state
+    if not isinstance(state, Rejoining) or not state.has_ended or state.leave is not None:
+        return
+    if parts.replacement.advance(now):
+        found(parts, now)
 
 
 def adopt_missed(parts: Parts, state: Membership) -> None:
@@ -265,6 +277,7 @@ def begin_epoch(
     """Switch all parts of this member to its new epoch."""
     context, epoch, mine = parts.context, state.epoch, state.configuration
     context.gossip, context.detector = epoch.gossip, epoch.detector
+    parts.replacement.on_installed(mine)
     if parts.cluster_id is not None:
         parts.cluster_id = mine.cluster_id  # it replaces the cluster that this process was to join
     if context.me in mine:
@@ -362,13 +375,14 @@ def fail_move(parts: Parts, state: Membership, reason: str, now: float) -> None:
 def on_cluster_ended(parts: Parts, state: Membership | Rejoining, now: float) -> None:
     """Prepare for the next cluster, since this one has lost most of its voters for good.
 
-    The first seed founds it, as when all processes start. The others move there.
+    The first seed founds it at once, and any other seed after it has asked the rest. The others move there.
     """
     context = parts.context
     parts.rivals.unsettle(now)
-    if context.founder != context.me or parts.cluster_id is not None or not context.member.votes:
+    if parts.cluster_id is not None or state.leave is not None or state.move is not None:
         return
-    if state.leave is not None or state.move is not None or now < context.lease.until:
+    is_founder = context.founder == context.me and context.member.votes
+    if not (is_founder or parts.replacement.advance(now)) or now < context.lease.until:
         return
     assert context.configuration is not None, "it was a member"
     context.stats["clusters_replaced"] += 1

@@ -304,7 +304,7 @@ class Transport:
         return encoded
 
     def last_error(self, endpoint: Endpoint) -> str | None:
-        """Return why the last stream to this peer failed; None when no recent failure is known."""
+        """Return why the last stream to this peer failed; None if none has, or one has opened since."""
         failure = self._failures.get(endpoint)
         return failure[1] if failure else None
 
@@ -416,6 +416,7 @@ class Transport:
 
     def stream_opened(self, endpoint: Endpoint) -> None:
         """Note that a stream to this peer is open."""
+        self._failures.pop(endpoint, None)
         self.openings.opened(endpoint)
         self.outages.reached(endpoint)
         self._logged.discard(EXHAUSTED)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from rapid.overlay.member import Endpoint
+from rapid.protocol.messages import JoinRequest
 from rapid.settings import Settings
 
 SEEN_LIMIT = 1 << 14
@@ -12,7 +13,7 @@ SEEN_LIMIT = 1 << 14
 
 
 class BootstrapElection:
-    """Elects one founder among ``expected`` processes: the seed with the lowest address that is reachable.
+    """Elects one founder among ``expected`` processes: the lowest reachable seed that does not abstain.
 
     The candidate asks the others for their votes. A process votes for one candidate at a time, and founds no
     cluster while its vote lasts. The founder needs the votes of the expected number of processes, and among
@@ -26,11 +27,12 @@ class BootstrapElection:
     def __init__(self, me: Endpoint, expected: int, settings: Settings) -> None:
         self.seeds = 0
         self.is_seed = False
+        self.expected = expected
         self._me = me
-        self._expected = expected
         self._grant_lifetime = 3 * settings.join_attempt_timeout
         self._seen: dict[Endpoint, float] = {}
         self._seen_seeds: dict[Endpoint, None] = {}
+        self._abstaining: set[Endpoint] = set()
         self._grants: dict[Endpoint, float] = {}
         self._candidate: Endpoint | None = None
         self._until = -inf
@@ -43,6 +45,14 @@ class BootstrapElection:
         if seed:
             self._seen_seeds[process] = None
 
+    def on_requested(self, request: JoinRequest, seed: bool, now: float) -> None:
+        """Record a process that asks for a cluster, and whether it may become a candidate."""
+        self.on_seen(request.sender, seed, now)
+        if request.abstains and request.sender in self._seen:
+            self._abstaining.add(request.sender)
+        else:
+            self._abstaining.discard(request.sender)
+
     @property
     def seen(self) -> list[Endpoint]:
         return list(self._seen)
@@ -53,11 +63,12 @@ class BootstrapElection:
             if at + self._grant_lifetime < now:
                 del self._seen[process]
                 self._seen_seeds.pop(process, None)
+                self._abstaining.discard(process)
         return (
             self.is_seed
-            and len(self._seen) + 1 >= self._expected
+            and len(self._seen) + 1 >= self.expected
             and not self._has_granted(now)
-            and all(self._me < seed for seed in self._seen_seeds)
+            and all(self._me < seed or seed in self._abstaining for seed in self._seen_seeds)
         )
 
     def grant(self, process: Endpoint, now: float) -> bool:
@@ -78,7 +89,7 @@ class BootstrapElection:
         self._grants[process] = asked_at
         lasting = [voter for voter, at in self._grants.items() if now < at + self._grant_lifetime]
         seeds = 1 + sum(voter in self._seen_seeds for voter in lasting)
-        return len(lasting) + 1 >= self._expected and 2 * seeds + wins_ties > self.seeds
+        return len(lasting) + 1 >= self.expected and 2 * seeds + wins_ties > self.seeds
 
     def _has_granted(self, now: float) -> bool:
         return now < self._until

@@ -7,7 +7,8 @@ from math import inf
 from typing import NamedTuple, TypeVar
 
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.protocol.messages import JoinReply, JoinStatus
+from rapid.protocol.join.seed_answers import Answer, SeedAnswers
+from rapid.protocol.messages import JoinReply, JoinRequest, JoinStatus
 from rapid.settings import Settings
 
 NAMED_LIMIT = 256
@@ -47,10 +48,19 @@ class Contacts:
         self.next_seeds: tuple[Endpoint, ...] = ()
         self.untrusted: Endpoint | None = None
         """The last peer that has probed this process as a member of an unknown cluster."""
+        self.ended: ClusterId | None = None
+        """The last cluster of which a peer has answered that it can never have a quorum again."""
         self.refused_by: dict[Endpoint, str] = {}
         """The observers that have refused this process, and their reasons."""
+        self.answers = SeedAnswers()
+        self._me = me
         self._discovered: tuple[Endpoint, ...] = ()
-        self._closed: set[Endpoint] = set()
+        self._listed_by: dict[Endpoint, None] = {}
+        """The processes that have asked this one as one of their seeds."""
+        self._responders: dict[Endpoint, Endpoint] = {}
+        """The address under which each seed has last answered."""
+        self._twin: Endpoint | None = None
+        """A seed at which another process has answered under this one's address."""
         self._mine = {me}
         """The addresses at which this process has reached itself."""
         self._shared: dict[Endpoint, None] = {}
@@ -59,6 +69,7 @@ class Contacts:
         self._clusters: dict[ClusterId, None] = {}
         """The clusters of members that have answered."""
         self._probers: dict[Endpoint, None] = {}
+        self._untrusted_cluster: ClusterId | None = None
         self._memory = CLUSTER_MEMORY * settings.join_attempt_timeout
         self._living: dict[ClusterId, float] = {}
         """For each cluster heard of, the time until which this process must not found another. -inf marks a
@@ -70,26 +81,52 @@ class Contacts:
         self._named: dict[Endpoint, None] = {}
 
     @property
+    def first_seed(self) -> Endpoint | None:
+        return next(iter(self._discovered), None)
+
+    @property
     def is_first_seed(self) -> bool:
         """Whether this process is the first seed."""
-        return bool(self._discovered) and self._discovered[0] in self._mine
+        return self.first_seed in self._mine
 
     @property
     def is_seed(self) -> bool:
+        return self.lists_itself or bool(self._own_seeds)
+
+    @property
+    def lists_itself(self) -> bool:
         return len(self._discovered) > len(self.next_seeds)
 
     @property
-    def seed_count(self) -> int:
-        """The number of processes behind the seeds' addresses.
+    def _own_seeds(self) -> list[Endpoint]:
+        """The addresses under which this process is a seed.
 
-        All addresses of this process count as one. A host may have an IPv4 and an IPv6 address, and nothing
-        shows which two belong together, so only the larger family counts.
+        A process that omits itself is a seed if it makes half of the seeds with those that list it. A mere
+        client of the seeds must not count itself: two clients could each find a majority.
         """
-        ipv6 = sum(":" in seed.host for seed in self.next_seeds)
-        ipv4 = sum(seed.host.replace(".", "").isdigit() for seed in self.next_seeds)
-        own = {":" in seed.host for seed in self._discovered if seed in self._mine}
-        names = len(self.next_seeds) - ipv4 - ipv6
-        return names + max(ipv4 + (False in own), ipv6 + (True in own))
+        if self.lists_itself:
+            return [seed for seed in self._discovered if seed in self._mine]
+        if not self._listed_by:
+            return []
+        listing = {self._responders.get(seed, seed) for seed in self.next_seeds} & self._listed_by.keys()
+        is_listed = listing and 2 * (len(listing) + 1) >= _count_hosts(self.next_seeds, [self._me])
+        return [self._me] if is_listed else []
+
+    @property
+    def is_lowest_seed(self) -> bool:
+        own = self._own_seeds
+        return bool(own) and min((*own, *self.next_seeds)) in own
+
+    @property
+    def stands_in(self) -> bool:
+        """Whether all earlier seeds refuse connections, and no seed can be in a living cluster."""
+        is_running = (seed for seed in self._discovered if self.answers.get(seed) is not Answer.CLOSED)
+        return next(is_running, None) in self._mine and self.answers.rule_out_members
+
+    @property
+    def seed_count(self) -> int:
+        """The number of processes behind the seeds' addresses."""
+        return _count_hosts(self.next_seeds, self._own_seeds)
 
     @property
     def wins_ties(self) -> bool:
@@ -98,23 +135,34 @@ class Contacts:
         The other half must have refused the connection, as unused addresses of the same hosts do. Only the
         lowest seed wins a tie, so that the other half cannot elect a second founder.
         """
-        is_lowest = bool(self._discovered) and min(self._discovered) in self._mine
-        return is_lowest and 2 * len(self._closed) >= self.seed_count
+        return self.is_lowest_seed and 2 * len(self.answers.select(Answer.CLOSED)) >= self.seed_count
 
-    def on_connection_refused(self, address: Endpoint) -> None:
-        """Record that no process listens at this address."""
-        if address in self.next_seeds:
-            self._closed.add(address)
+    def on_requested(self, request: JoinRequest) -> None:
+        """Record whether another process of an election lists this one as a seed."""
+        if request.to_seed:
+            _remember(self._listed_by, (request.sender,), NAMED_LIMIT)
+
+    def on_seed_answered(self, seed: Endpoint, reply: JoinReply) -> None:
+        """Record the answer of another process to a request that was sent to this address."""
+        self.answers.record(seed, Answer.of(reply))
+        if seed in self.next_seeds:
+            self._responders[seed] = reply.sender
+        if reply.sender == self._me:
+            self._twin = seed
+        elif seed == self._twin:
+            self._twin = None
 
     def on_discovered(self, seeds: Sequence[Endpoint]) -> None:
         """Set the seeds for the next round."""
         self._discovered = tuple(dict.fromkeys(seeds))
         self.next_seeds = tuple(seed for seed in self._discovered if seed not in self._mine)
-        self._closed.intersection_update(self.next_seeds)
+        self.answers.follow(self.next_seeds)
+        self._responders = {seed: at for seed in self.next_seeds if (at := self._responders.get(seed))}
 
     def is_me(self, seed: Endpoint) -> None:
         """Exclude a seed that is another address of this process."""
         self._mine.add(seed)
+        self._twin = None if seed == self._twin else self._twin
         self.on_discovered(self._discovered)
 
     def record_alias(self, seed: Endpoint) -> None:
@@ -143,13 +191,13 @@ class Contacts:
     def on_answered(self, reply: JoinReply, now: float) -> None:
         """Record what a reply shows about its sender's cluster: that it is alive, or has lost its quorum for
         good."""
-        self._closed.discard(reply.sender)
+        self.answers.record(reply.sender, Answer.of(reply))
         if reply.remembers:
             self._remembered = reply.sender, now + self._memory
         if reply.cluster_id is None:
             return
         if reply.status in (JoinStatus.NOT_A_MEMBER, JoinStatus.GRANTED):
-            self._living[reply.cluster_id] = -inf
+            self._living[reply.cluster_id], self.ended = -inf, reply.cluster_id
             self._forget_oldest_cluster()
             return
         _remember(self._clusters, (reply.cluster_id,), TRUSTED_LIMIT)
@@ -209,13 +257,19 @@ class Contacts:
         if is_wanted or known or self._trusted.named or (as_seed and self.is_seed):
             _remember(self._probers, (sender,), TRUSTED_LIMIT)
             return True
-        self.untrusted = sender
+        self.untrusted, self._untrusted_cluster = sender, cluster_id
         return False
 
     def problems(self, me: Member) -> str:
         """Describe further obstacles to joining, as a suffix for the attempt's last problem."""
         problems = ""
-        if self.untrusted is not None:
+        if self._twin is not None:
+            problems += (
+                f"; two processes advertise {me.endpoint}, this one and the one at {self._twin}: give each an"
+                " `advertise` address of its own, at which the others reach it"
+            )
+        is_known = self._untrusted_cluster == self.ended or self._untrusted_cluster in self._clusters
+        if self.untrusted is not None and not is_known:
             problems += (
                 f"; {self.untrusted} probes {me.endpoint}, but no seed is known to be in its cluster: if"
                 " this process should join that cluster, list that member as a seed, or use cluster_name"
@@ -242,9 +296,32 @@ class Contacts:
 def not_admitted(reply: JoinReply, me: Endpoint) -> str:
     """Describe the problem of a joiner that asked the observers in this reply and was not admitted."""
     held = f": an earlier process at {me} is still a member" if reply.old_observers else ""
-    lost = f" ({reply.sender}: {reply.detail})" if reply.detail else ""
+    lost = ""
+    if reply.detail:
+        lost = (
+            f" ({reply.sender}: {reply.detail}); start its missing voters, or force a new cluster if they are"
+            " permanently lost"
+        )
+    elif held and reply.sender != me:
+        held += "; it stays one if too few voters answer, or if two processes advertise that address"
     crowd = f"; {reply.sender}: {reply.crowd} {CROWDED}" if reply.crowd else ""
     return f"cluster {reply.cluster_id} has not admitted this process yet{held}{lost}{crowd}"
+
+
+def _count_hosts(others: Sequence[Endpoint], own: Sequence[Endpoint]) -> int:
+    """Count the processes behind other addresses and this process' own, which together count as one.
+
+    A host may have an IPv4 and an IPv6 address, and nothing shows which two belong together, so only the
+    larger family counts.
+    """
+    families, mine = [_find_family(seed) for seed in others], {_find_family(seed) for seed in own}
+    names = families.count(None) + (mine == {None})
+    return names + max(families.count(family) + (family in mine) for family in (4, 6))
+
+
+def _find_family(address: Endpoint) -> int | None:
+    """Return the IP version of an address, or None for a host name."""
+    return 6 if ":" in address.host else 4 if address.host.replace(".", "").isdigit() else None
 
 
 def _remember(known: dict[_T, None], new: Sequence[_T], limit: int) -> None:

@@ -13,6 +13,7 @@ from rapid.protocol.join.founding import Founding
 from rapid.protocol.join.join_round import JoinRound
 from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
 from rapid.protocol.join.phases import Asked, Asking, Fetching, Observed, Phase, Target, Waiting, Withdrawing
+from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.join.timeouts import Timeouts
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
@@ -66,6 +67,7 @@ class JoinAttempt:
         former: RollCall | None = None,
     ) -> None:
         self.member = member
+        self._context = context
         self._settings = settings = context.settings
         self._rng = context.rng
         self._outbox = context.outbox
@@ -75,7 +77,10 @@ class JoinAttempt:
         self._is_first_join = context.configuration is None
         self._deadline = deadline
         self._contacts = Contacts(member.endpoint, settings, trusted)
-        self._founding = Founding(member, settings, self._contacts, now, allowed=founds, expected=expected)
+        stands_in = self._is_first_join and context.witness is None
+        self._founding = Founding(
+            member, settings, self._contacts, now, allowed=founds, expected=expected, may_stand_in=stands_in
+        )
         self._timeouts = Timeouts(settings)
         self.contact: Endpoint | None = None
         """The peer whose reply this process follows; None before that, and after it has given up."""
@@ -83,6 +88,8 @@ class JoinAttempt:
         self._relay: Endpoint | None = None
         """The member that forwards the request to the observers."""
         self._last_problem = "no seed answered"
+        self._admission_problem = ""
+        """Why a cluster has not admitted this process. While a seed is a member, that explains the most."""
         self._refusal: str | None = None
         """A seed's refusal. It explains more than the silence of a seed that was asked later."""
         self.on_discovered(seeds)
@@ -141,8 +148,7 @@ class JoinAttempt:
 
     def unreachable(self, endpoint: Endpoint, now: float, *, refused: bool = False) -> None:
         """Handle a failed connection to this address."""
-        if refused:
-            self._contacts.on_connection_refused(endpoint)
+        self._contacts.answers.record(endpoint, Answer.CLOSED if refused else Answer.SILENT)
         if self.has_given_up:
             return
         if self._asking.awaits(endpoint):
@@ -229,6 +235,10 @@ class JoinAttempt:
     def is_seed(self) -> bool:
         return self._contacts.is_seed
 
+    def describe_clusters(self, joiner: Endpoint, now: float) -> tuple[bool, ClusterId | None]:
+        """Return whether this process has recently heard of a cluster, and an ended one to tell of."""
+        return now < self._contacts.cluster_until, self._founding.tell_ended(joiner)
+
     def on_requested(self, request: JoinRequest, now: float) -> JoinStatus:
         """Answer a joiner while this process is not in a cluster itself."""
         return self._founding.vote(request, now)
@@ -258,8 +268,10 @@ class JoinAttempt:
                 self._founding.follow_seeds()
             self._ask_next_now(now)
             return None
-        if asked is not None and asked.seed != reply.sender:
-            self._contacts.record_alias(asked.seed)
+        if asked is not None:
+            self._contacts.on_seed_answered(asked.seed, reply)
+            if asked.seed != reply.sender:
+                self._contacts.record_alias(asked.seed)
         self._contacts.name(reply.sender, *reply.observers, *reply.old_observers)
         return self._follow(reply, asked, now)
 
@@ -268,6 +280,7 @@ class JoinAttempt:
         asked = self._asking.pending.pop(reply.attempt, None)
         if asked is None:
             return None
+        self._contacts.answers.record(asked.seed, Answer.FOREIGN)
         mine, theirs = self._outbox.cluster_name, reply.cluster_name
         detail = f"this process has the cluster name {mine!r}, and the seed has {theirs!r}"
         waits = self._founding.is_founder or self._founding.is_electing
@@ -406,7 +419,8 @@ class JoinAttempt:
             self._asking.reset_backoff()
         self._asking.pending.clear()
         self.contact, self._target = reply.sender, Target(reply, cluster_id, now)
-        self._refusal, self._last_problem = None, not_admitted(reply, self.member.endpoint)
+        self._refusal = None
+        self._last_problem = self._admission_problem = not_admitted(reply, self.member.endpoint)
         # if the relay failed, ask each observer directly, so that each can give its reason
         relay = first_try or reply.crowd > 0
         request = ObserveRequest(self.member.endpoint, self.member, cluster_id, version, relay=relay)
@@ -423,6 +437,7 @@ class JoinAttempt:
         """Ask the next peer, wait for the last answers, or end the round."""
         asking = self._asking
         for seed in asking.expire(now):
+            self._contacts.answers.record(seed, Answer.SILENT)
             self._last_problem = f"seed {seed} does not answer"
         if asking.round:
             self._ask_next(now)
@@ -439,6 +454,7 @@ class JoinAttempt:
         """Send a join request to the next peer, asking for its vote if this process is the candidate."""
         settings, member = self._settings, self.member
         seed = self._asking.ask_next(now)
+        self._contacts.answers.on_asked(seed)
         self._outbox.send(
             seed,
             JoinRequest(
@@ -451,6 +467,8 @@ class JoinAttempt:
                 self._cluster_id,
                 self._asking.attempt,
                 self._founding.is_candidate(now),
+                to_seed=self._is_first_join and seed in self._contacts.seeds,
+                abstains=self._founding.abstains,
             ),
         )
 
@@ -479,7 +497,12 @@ class JoinAttempt:
     @property
     def reason(self) -> str:
         """The reason why joining is taking long."""
-        return (self._refusal or self._last_problem) + self._contacts.problems(self.member)
+        admission = self._admission_problem if self._contacts.answers.select(Answer.MEMBER) else ""
+        problem = (self._refusal or admission or self._last_problem) + self._contacts.problems(self.member)
+        obstacle = (
+            self._founding.explain(self._context.now) if self._is_first_join and not self._refusal else ""
+        )
+        return f"{problem}; {obstacle}" if obstacle else problem
 
     def _end(self, outcome: Outcome) -> Outcome:
         self.due = inf

@@ -88,10 +88,10 @@ class Rivals:
             elif may_have_worked and not theirs.quorum_lost:
                 self._restart_embargo(now)  # until its leases have ended
             self._destination = peer if moves else None
-        # restarted seeds are alone or recent, and mostly gone within moments
+        # restarted seeds are alone or recent, their survivors have no quorum, and both are mostly gone soon
         lasts = now >= record.first_heard + context.settings.seed_probe_interval
         is_ending = moves or context.lineage.replaced(theirs.cluster_id)
-        if not is_ending and (lasts or not (theirs.recent or theirs.size == 1)):
+        if not is_ending and (lasts or not (theirs.recent or theirs.size == 1 or theirs.quorum_lost)):
             self.report(peer, theirs, now, merging=False)
         return moves and now >= context.lease.until
 

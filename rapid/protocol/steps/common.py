@@ -28,6 +28,7 @@ from rapid.protocol.parts import Parts, State
 from rapid.protocol.states import Joining, Rejoining
 from rapid.protocol.transitions import close, follow_attempt, give_up
 
+NO_CLUSTER = "not in a cluster yet"
 Token = Hashable | None
 """Identifies the connection on which to answer a message."""
 Handler = Callable[[Parts, Any, Any, Token, float], None]
@@ -51,7 +52,7 @@ def turn_away(
     parts: Parts,
     request: JoinRequest,
     token: Token,
-    detail: str = "not in a cluster yet",
+    detail: str = NO_CLUSTER,
     *,
     status: JoinStatus = JoinStatus.NOT_A_MEMBER,
     members: Sequence[Endpoint] = (),
@@ -62,12 +63,6 @@ def turn_away(
     reply = JoinReply(context.me, status, ended, 0, tuple(members), detail, context.node_id, request.attempt)
     reply.remembers = context.remembers
     context.outbox.answer(token, request.sender, reply)
-
-
-def vote_for_founder(parts: Parts, request: JoinRequest, now: float) -> JoinStatus:
-    """Answer a candidate for founding the next cluster, after most voters of the last one have ended."""
-    granted = request.candidate and parts.next_election.grant(request.sender, now)
-    return JoinStatus.GRANTED if granted else JoinStatus.NOT_A_MEMBER
 
 
 def on_join_request(parts: Parts, state: State, request: JoinRequest, token: Token, now: float) -> None:
@@ -98,6 +93,8 @@ def on_other_name(parts: Parts, state: State, message: Named, token: Token, now:
     if isinstance(message, ProbeAck) and isinstance(state, Membership):
         # whichever process is at this address now, it is not a member of this cluster
         state.follow(parts.monitor.on_answered(message.sender, ANY_NODE, message.sequence, now), now)
+    elif isinstance(message, JoinReply) and parts.replacement.on_replied(message, now):
+        return
     elif isinstance(message, JoinReply) and isinstance(state, Joining | Rejoining) and state.attempt:
         follow_attempt(parts, state.attempt, state.attempt.foreign(message, now), now)
     elif reply := cluster_names.answer(message, context.me, context.node_id, context.outbox.cluster_name):

@@ -6,6 +6,7 @@ from typing import Any
 
 from rapid.protocol.context import ANY_NODE
 from rapid.protocol.join.rejoin_check import former_members, rejoin_targets
+from rapid.protocol.join.seed_answers import HESITATES
 from rapid.protocol.messages import (
     Admitted,
     GossipBatch,
@@ -41,7 +42,9 @@ def on_probe(parts: Parts, state: Joiner, probe: Probe, token: Token, now: float
 def on_join_request(parts: Parts, state: Joining, request: JoinRequest, token: Token, now: float) -> None:
     status, bulk = state.attempt.on_requested(request, now), parts.join_handler.bulk
     if status is JoinStatus.GRANTED or not bulk.keep_waiting(request, token, state.attempt):
-        common.turn_away(parts, request, token, status=status)
+        hesitates, ended = state.attempt.describe_clusters(request.sender, now)
+        detail = HESITATES if hesitates else common.NO_CLUSTER
+        common.turn_away(parts, request, token, detail, status=status, ended=ended)
 
 
 def on_ack(parts: Parts, state: Joiner, ack: ProbeAck, token: Token, now: float) -> None:
@@ -49,7 +52,7 @@ def on_ack(parts: Parts, state: Joiner, ack: ProbeAck, token: Token, now: float)
 
 
 def on_join_reply(parts: Parts, state: Joiner, reply: JoinReply, token: Token, now: float) -> None:
-    if state.attempt is None:
+    if state.attempt is None or parts.replacement.on_replied(reply, now):
         return
     if reply.cluster_id is not None and parts.context.lineage.replaced(reply.cluster_id):
         # its members do not know that yet, and a process that joins it would have to move again
@@ -120,9 +123,7 @@ def on_join_request_of_evicted(
     parts: Parts, state: Rejoining, request: JoinRequest, token: Token, now: float
 ) -> None:
     """Name former members: the joiner may be a seed that would otherwise found a second cluster."""
-    former = None if state.attempt is None else state.attempt.former
-    has_ended = former is not None and former.has_ended
-    status = common.vote_for_founder(parts, request, now) if has_ended else JoinStatus.NOT_A_MEMBER
+    status = parts.replacement.vote(request, now) if state.has_ended else JoinStatus.NOT_A_MEMBER
     members = former_members(parts.context)
     common.turn_away(parts, request, token, "evicted from its cluster", status=status, members=members)
 

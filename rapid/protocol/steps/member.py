@@ -160,6 +160,8 @@ def on_new_cluster_forced(
 
 
 def on_join_reply(parts: Parts, state: Membership, reply: JoinReply, token: Token, now: float) -> None:
+    if parts.replacement.on_replied(reply, now):
+        return
     move = state.move
     if move is not None and move.arrival is None and reply.cluster_id in (None, move.target.cluster_id):
         move.follow(move.attempt.on_replied(reply, now))
@@ -205,7 +207,7 @@ def on_cuts(parts: Parts, state: Membership, message: Cuts, token: Token, now: f
 
 def on_join_request(parts: Parts, state: Membership, request: JoinRequest, token: Token, now: float) -> None:
     if state.has_ended:
-        status, ended = common.vote_for_founder(parts, request, now), state.configuration.cluster_id
+        status, ended = parts.replacement.vote(request, now), state.configuration.cluster_id
         common.turn_away(
             parts, request, token, "most voters of its cluster have ended", status=status, ended=ended
         )

@@ -180,7 +180,8 @@ def test_a_joiner_says_why_its_cluster_did_not_admit_it() -> None:
     answer.old_observers, answer.detail = (at(3),), "its quorum is lost"
     assert not_admitted(answer, at(0)) == (
         f"cluster {HERE} has not admitted this process yet: an earlier process at {at(0)} is still a "
-        f"member ({at(1)}: its quorum is lost)"
+        f"member ({at(1)}: its quorum is lost); start its missing voters, or force a new cluster if they are"
+        " permanently lost"
     )
     answer.crowd = 345
     assert f"{at(1)}: 345 " in not_admitted(answer, at(0))

@@ -102,7 +102,7 @@ def test_the_observers_of_an_earlier_process_are_told_of_the_restart() -> None:
     assert joiner.sent()[0] == (at(30), Restarted(at(1), joiner.context.node_id))
     assert joiner.attempt.expects(at(30))
     assert joiner.attempt.due == WAIT
-    assert joiner.attempt.reason.endswith(f"an earlier process at {at(1)} is still a member")
+    assert f"an earlier process at {at(1)} is still a member" in joiner.attempt.reason
 
 
 def test_a_missing_snapshot_is_requested_once_and_then_the_observers_have_their_time() -> None:

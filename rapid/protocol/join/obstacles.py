@@ -1,0 +1,77 @@
+"""Explains why no process founds a cluster, and what to do about it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from rapid.overlay.member import Endpoint
+from rapid.protocol.join.bootstrap_election import BootstrapElection
+from rapid.protocol.join.contacts import Contacts
+from rapid.protocol.join.seed_answers import Answer
+
+NAMED = 3
+"""The most seeds that one list names. A status report has room for 600 characters."""
+_NO_ANSWER = (Answer.SILENT, Answer.CLOSED)
+
+
+def explain_no_founder(contacts: Contacts, election: BootstrapElection | None) -> str:
+    """Return who answers, why nobody founds, and a remedy; empty while a seed may be in a cluster.
+
+    ``election`` is None without ``bootstrap_expect``.
+    """
+    answers = contacts.answers
+    if answers.select(Answer.MEMBER, None) or contacts.first_seed is None:
+        return ""
+    if hesitant := answers.select(Answer.HESITANT):
+        return f"no cluster is founded yet, because {_name(hesitant)} recently heard of one"
+    cause = _explain_first_seed(contacts) if election is None else _explain_election(contacts, election)
+    if not cause:
+        return ""
+    if not (outside := answers.select(Answer.OUTSIDE)):
+        return cause
+    return f"the seeds that answer ({_name(outside)}) are in no working cluster; {cause}"
+
+
+def _explain_first_seed(contacts: Contacts) -> str:
+    first, answers = contacts.first_seed, contacts.answers
+    assert first is not None, "there are seeds"
+    if contacts.is_first_seed:
+        return ""
+    majority = (contacts.seed_count + (not contacts.is_seed)) // 2 + 1
+    if answers.get(first) is Answer.OUTSIDE:
+        return (
+            f"the first seed, {first}, has founded none, which it does only if it votes and is first in its"
+            " own seeds: give all processes the same seeds, their own addresses included, or"
+            f" bootstrap_expect={majority}"
+        )
+    if not contacts.is_seed:
+        return (
+            f"only the first seed, {first}, may found a cluster: start it, with its own address first in its"
+            " seeds"
+        )
+    return (
+        f"only the first seed, {first}, may found a cluster: start it, or, if it is down for long, restart"
+        " all processes without it in their seeds. With bootstrap_expect, no seed is special"
+    )
+
+
+def _explain_election(contacts: Contacts, election: BootstrapElection) -> str:
+    answers, count = contacts.answers, contacts.seed_count
+    seeds, missing = len(answers.select(Answer.OUTSIDE)) + contacts.is_seed, answers.select(*_NO_ANSWER)
+    start = f"start {_name(missing)}" if missing else "start more processes"
+    if 2 * seeds + contacts.wins_ties <= count:
+        return f"a majority of the seeds must elect a founder, but too few answer: {start}"
+    if contacts.is_seed and (running := len(election.seen) + 1) < election.expected:
+        return (
+            f"{election.expected} processes must elect a founder (bootstrap_expect), but only {running} take"
+            f" part: {start}, or lower bootstrap_expect"
+        )
+    return (
+        f"they have elected no founder: {start + ', or ' if missing else ''}restart all processes with the"
+        " same release, seeds and bootstrap_expect, and let a seed vote"
+    )
+
+
+def _name(seeds: Sequence[Endpoint]) -> str:
+    more = f" and {len(seeds) - NAMED} more" if len(seeds) > NAMED else ""
+    return ", ".join(map(str, seeds[:NAMED])) + more

@@ -1,0 +1,69 @@
+"""The latest answer of each seed to a process that looks for a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import Enum, auto
+
+from rapid.overlay.member import Endpoint
+from rapid.protocol.messages import JoinReply, JoinStatus
+
+HESITATES = "it has recently heard of a cluster"
+"""The detail in the reply of a process that founds no cluster for now, and votes for no founder."""
+
+
+class Answer(Enum):
+    """The result of a request to a seed."""
+
+    SILENT = auto()
+    CLOSED = auto()
+    """Its host has refused the connection, so no process listens there."""
+    OUTSIDE = auto()
+    """It is in no cluster, or in one that has ended."""
+    HESITANT = auto()
+    """It is in no cluster, but has recently heard of one."""
+    MEMBER = auto()
+    """It is in a cluster that may have a quorum, or is about to join one."""
+    FOREIGN = auto()
+    """It has another cluster name."""
+
+    @classmethod
+    def of(cls, reply: JoinReply) -> Answer:
+        if reply.status not in (JoinStatus.NOT_A_MEMBER, JoinStatus.GRANTED):
+            return cls.MEMBER
+        return cls.HESITANT if reply.detail == HESITATES else cls.OUTSIDE
+
+
+class SeedAnswers:
+    """Records the answers of the present seeds, and ignores those of other addresses."""
+
+    def __init__(self) -> None:
+        self._answers: dict[Endpoint, Answer | None] = {}
+        self._awaited: set[Endpoint] = set()
+
+    def follow(self, seeds: Iterable[Endpoint]) -> None:
+        """Set the seeds."""
+        self._answers = {seed: self._answers.get(seed) for seed in seeds}
+        self._awaited.intersection_update(self._answers)
+
+    def on_asked(self, seed: Endpoint) -> None:
+        if seed in self._answers:
+            self._awaited.add(seed)
+
+    def record(self, seed: Endpoint, answer: Answer) -> None:
+        if seed in self._answers:
+            self._answers[seed] = answer
+            self._awaited.discard(seed)
+
+    def get(self, seed: Endpoint) -> Answer | None:
+        """Return a seed's latest answer; None before its first."""
+        return self._answers.get(seed)
+
+    def select(self, *answers: Answer | None) -> list[Endpoint]:
+        """Return the seeds whose latest answer is one of these."""
+        return [seed for seed, answer in self._answers.items() if answer in answers]
+
+    @property
+    def rule_out_members(self) -> bool:
+        """Whether the last request to each seed has shown that no member of a living cluster is there."""
+        return not (self._awaited or self.select(None, Answer.SILENT, Answer.HESITANT, Answer.MEMBER))
