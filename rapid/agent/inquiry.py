@@ -77,6 +77,7 @@ _SHAPE: dict[str, Any] = {
     "durable": _Added((bool, type(None)), None),
     **dict.fromkeys(("witness", "warming_up"), _Added(bool, False)),
     **dict.fromkeys(("sick", "certificates_rejected"), _Added(_TEXT, None)),
+    **dict.fromkeys(("founding_problem", "loopback_problem"), _Added(_TEXT, None)),
     **{key: _Added([str], []) for key in ("secret_warnings", "health_check_differs")},
     "tls_mismatches": _Added([{"endpoint": str, "reason": str}], []),
     "stalls": _Added([{"age": _NUMBER, "gil": bool, "reason": str}], []),

@@ -11,15 +11,22 @@ from ipaddress import ip_address
 from rapid.errors import BindError
 from rapid.log import log
 from rapid.overlay.member import Endpoint, as_endpoint
-from rapid.runtime.seeds import Discovery, SeedProvider, is_wildcard, lookup_timeout
+from rapid.runtime.own_host import (
+    is_loopback,
+    is_own_name,
+    is_wildcard,
+    list_interface_addresses,
+    resolve_host,
+)
+from rapid.runtime.seeds import Discovery, SeedProvider, lookup_timeout
 from rapid.settings import Settings
-from rapid.transport import resolver
-from rapid.transport.resolver import is_address
 
 AUTO = Endpoint("", 0)
 """Stands for ``"auto"``. No valid address has an empty host."""
 DETECTION_TIMEOUT = 25.0
 """The most seconds to wait for a seed with a route. It is below the time that binding may take."""
+_ANYWHERE = ("198.51.100.1", "2001:db8::1")
+"""Addresses for documentation, which only a default route covers."""
 
 
 def as_advertised(value: object) -> Endpoint | None:
@@ -50,7 +57,9 @@ async def _detect_without_seeds(bound: Endpoint) -> tuple[str, str]:
     if not is_wildcard(bound.host):
         return bound.host, "the only address that the member listens on"
     name = socket.gethostname()
-    hosts = [host for host in await _resolve(name) if _source_for(host) == host and not _is_loopback(host)]
+    if await _is_mapped_to_loopback(name):
+        return _choose_interface(bound, name)
+    hosts = [host for host in await resolve_host(name) if _source_for(host) == host and not is_loopback(host)]
     hosts = [host for host in hosts if (":" in host) == (":" in bound.host)] or hosts
     if len(hosts) != 1:
         raise _refusal(
@@ -71,6 +80,8 @@ async def _detect_by_seeds(
                 listed = await discovery.addresses(AUTO)
                 if found := await _choose(bound, listed):
                     return found
+                if listed and all([await _is_mapped_to_loopback(seed.host) for seed in listed]):
+                    return _choose_interface(bound, listed[0].host)
                 names = ", ".join(map(str, listed[:5]))
                 unroutable = f"no seed resolves to an address with a route, other than loopback ({names})"
                 problem = "; ".join(discovery.seed_errors().values()) or unroutable
@@ -83,21 +94,44 @@ async def _detect_by_seeds(
 async def _choose(bound: Endpoint, seeds: list[Endpoint]) -> tuple[str, str] | None:
     """Return the host to advertise and the reason, or None when these seeds do not show it."""
     # a host's own name often resolves to loopback, so only localhost and loopback addresses count as local
-    remote = [seed for seed in seeds if not _is_loopback(seed.host)]
+    remote = [seed for seed in seeds if not is_loopback(seed.host)]
     for seed in remote or seeds:
-        hosts = [host for host in await _resolve(seed.host) if not (remote and _is_loopback(host))]
+        hosts = [host for host in await resolve_host(seed.host) if not (remote and is_loopback(host))]
         for host in sorted(hosts, key=lambda host: (":" in host) != (":" in bound.host)):
             source = _source_for(host)
-            if source is None or (remote and _is_loopback(source)):
+            if source is None or (remote and is_loopback(source)):
                 continue
             if is_wildcard(bound.host):
                 return source, f"the route to the seed {seed}"
-            if remote and all(map(_is_loopback, await _resolve(bound.host))):
+            if remote and all(map(is_loopback, await resolve_host(bound.host))):
                 raise _refusal(
                     f"the seed {seed} cannot reach the loopback address {bound}", "listen on 0.0.0.0 or [::]"
                 )
             return bound.host, "the only address that the member listens on"
     return None
+
+
+async def _is_mapped_to_loopback(name: str) -> bool:
+    """Return whether this is the machine's own name, and resolves only to loopback addresses."""
+    hosts = await resolve_host(name) if is_own_name(name) else []
+    return bool(hosts) and all(map(is_loopback, hosts))
+
+
+def _choose_interface(bound: Endpoint, name: str) -> tuple[str, str]:
+    """Return the host to advertise and the reason, when neither a seed nor the host's name shows it."""
+    if not is_wildcard(bound.host):
+        return bound.host, "the only address that the member listens on"
+    hosts = list_interface_addresses()
+    if len(hosts) == 1:
+        return hosts[0], f"the only network interface, since {name} resolves to loopback"
+    for target in sorted(_ANYWHERE, key=lambda host: (":" in host) != (":" in bound.host)):
+        if (source := _source_for(target)) is not None and not is_loopback(source):
+            return source, f"the default route, since {name} resolves to loopback"
+    raise _refusal(
+        f"the host name {name} resolves to loopback, and without a default route the machine has {len(hosts)}"
+        " addresses besides loopback",
+        "give a seed on another host, or the address to advertise",
+    )
 
 
 def _source_for(host: str) -> str | None:
@@ -111,19 +145,6 @@ def _source_for(host: str) -> str | None:
     if source.version == 6 and source.is_link_local:
         return None  # it needs a zone, which differs from host to host
     return str(getattr(source, "ipv4_mapped", None) or source)
-
-
-async def _resolve(host: str) -> list[str]:
-    if is_address(host):
-        return [host]
-    try:
-        return list(dict.fromkeys(str(each[0]) for *_, each in await resolver.getaddrinfo(host, 0)))
-    except (OSError, UnicodeError):
-        return []
-
-
-def _is_loopback(host: str) -> bool:
-    return ip_address(host).is_loopback if is_address(host) else host.lower() == "localhost"
 
 
 def _refusal(problem: str, remedy: str) -> BindError:

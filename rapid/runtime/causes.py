@@ -25,6 +25,8 @@ NO_MAJORITY = (
 )
 """The cause of a late lease for which the member knows no other."""
 
+ENDED = "at least half of the voters have restarted or ended, so this cluster cannot continue"
+
 _STATES = {
     MemberState.QUORUM_LOST: "this member has lost its quorum",
     MemberState.EVICTED: "this member was evicted, and is joining again",

@@ -36,6 +36,7 @@ from rapid.runtime.core import Core
 from rapid.runtime.delays import Delays
 from rapid.runtime.inbox import Inbox, Received
 from rapid.runtime.options import Options
+from rapid.runtime.own_host import Listener
 from rapid.runtime.seeds import Directory, Discovery, lookup_timeout
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.environment import Environment, environment
@@ -207,6 +208,11 @@ class Driver:
         return self._seeds
 
     @property
+    def loopback_problem(self) -> str | None:
+        """Why the seeds on other hosts cannot reach this member, if it listens only on loopback."""
+        return None if self._discovery is None else self._discovery.loopback_problem
+
+    @property
     def is_stopping(self) -> bool:
         """Whether the node takes no inputs any more."""
         return self._stopping.is_set()
@@ -291,6 +297,8 @@ class Driver:
         transport.busy_peers.runs = self._peer_runs
         try:
             me = await transport.bind(listen)
+            if self._discovery is not None:
+                self._discovery.listener = await Listener.locate(me)
             if advertise == AUTO:
                 seeds = options.seeds if self._registration is None else None  # those are on this host
                 me = await detect_address(me, seeds, options.settings, self._stopping)

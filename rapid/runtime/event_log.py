@@ -26,7 +26,7 @@ from rapid.protocol.outputs import (
     VotersDropped,
     VotersMissing,
 )
-from rapid.runtime.causes import explain_join
+from rapid.runtime.causes import ENDED, explain_join
 from rapid.views.view import View, ViewChange, ViewGap
 
 NAMES_LIMIT = 20
@@ -36,8 +36,11 @@ WITNESS_REMEDY = (
     "this member continues by itself once the witness has not listed the missing voters for {wait:g} s; "
     "if they stay listed, repair the network or have the platform remove them"
 )
+ENDED_REMEDY = "none: the seeds found a new cluster by themselves, or else their logs say why not"
 SECOND_CLUSTER = "two clusters were founded separately: with different seeds, or while the seeds were cut off"
 CLUSTERS_REMEDY = "give all members the same seeds and cluster_name, and restart those of the wrong cluster"
+LEFT_BEHIND = "this member has lost its quorum, and other processes have formed a cluster without it"
+LEFT_BEHIND_REMEDY = "restart this member, unless it moves there by itself, as members with a cluster_name do"
 WITNESSED_CLUSTER = "a second cluster was founded, which is normal while members recover with a witness"
 WITNESSED_CLUSTER_REMEDY = (
     f"the two should merge by themselves; if 'rapid status' keeps showing both, {CLUSTERS_REMEDY}"
@@ -55,6 +58,7 @@ class Lifecycle:
         """This member's endpoint, which tells the members of one process apart."""
         self._view: View | None = None
         self._is_member = False
+        self._has_quorum = True
         self._seats: list[Endpoint] = []
         self._has_reported_join = self._has_reported_quorum = False
         self._reported_cluster: str | None = None
@@ -176,8 +180,12 @@ class Lifecycle:
                 size=self._size,
                 reason=cause,
                 consequence="no member can join or be removed, and exclusive work stops",
-                remedy=self._remedy,
+                remedy=ENDED_REMEDY if cause == ENDED else self._remedy,
             )
+
+    def no_founder(self, problem: str) -> None:
+        """Report why no new cluster replaces this member's ended one."""
+        log.report(logging.WARNING, "no new cluster can be founded", local=self._local, reason=problem)
 
     def reachability_changed(self, lost: Mapping[Endpoint, str], regained: Sequence[Endpoint]) -> None:
         """Log the members that have become unreachable, with the errors, and those that no longer are."""
@@ -232,12 +240,10 @@ class Lifecycle:
                 )
             case Evicted():
                 self._evicted(event, cause)
-            case QuorumLost() if cause and not self._has_reported_quorum:
-                self.still_without_quorum(cause)
-            case QuorumLost(version):
-                log.warning("quorum lost", local=self._local, version=version, size=self._size)
+            case QuorumLost():
+                self._quorum_lost(event, cause)
             case QuorumRestored(version):
-                self._has_reported_quorum = False
+                self._has_quorum, self._has_reported_quorum = True, False
                 log.info("quorum restored", local=self._local, version=version, size=self._size)
             case Left(agreed) if self._is_member:
                 self._is_member = False
@@ -265,6 +271,13 @@ class Lifecycle:
         else:
             log.debug("closed", local=self._local)
         self._is_member = False
+
+    def _quorum_lost(self, event: QuorumLost, cause: str) -> None:
+        self._has_quorum = False
+        if cause and not self._has_reported_quorum:
+            self.still_without_quorum(cause)
+        else:
+            log.warning("quorum lost", local=self._local, version=event.version, size=self._size)
 
     def _evicted(self, event: Evicted, cause: str) -> None:
         self._is_member = False
@@ -303,7 +316,8 @@ class Lifecycle:
                     endpoint=str(contact),
                     cluster_id=str(rival),
                 )
-            case Outranked(rival, contact) if self._is_new_cluster(str(rival)):
+            # a member without a quorum is about to move there, or else reports OtherClusterFound
+            case Outranked(rival, contact) if self._has_quorum and self._is_new_cluster(str(rival)):
                 log.report(
                     logging.WARNING,
                     "another cluster outranks this one, which does no exclusive work",
@@ -336,8 +350,8 @@ class Lifecycle:
                     endpoint=str(endpoint),
                     cluster_id=str(cluster_id),
                     size=size,
-                    reason=self._rival_reason,
-                    remedy=self._rival_remedy,
+                    reason=self._rival_reason if self._has_quorum else LEFT_BEHIND,
+                    remedy=self._rival_remedy if self._has_quorum else LEFT_BEHIND_REMEDY,
                 )
             case OtherClusterFound(endpoint, cluster_id, size):
                 log.warning(

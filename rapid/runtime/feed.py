@@ -83,6 +83,8 @@ class Feed:
         self.health_check_differs: tuple[Endpoint, ...] = ()
         self.delay: str | None = None
         """Why the member has not joined yet, or was evicted."""
+        self.founding_problem: str | None = None
+        """Why no cluster has replaced this member's ended one, with a remedy."""
         self.admin_url: str | None = None
         """Where the member's page and commands are served, if it knows."""
         self.journal: Journal = Journal()
@@ -163,6 +165,8 @@ class Feed:
             found = replace(found, reason=found.reason or self.delay)
         if self.missing.voters:
             found = replace(found, missing_voters=self.missing.voters, reason=str(self.missing))
+        if problem := self.founding_problem:
+            found = replace(found, reason=f"its cluster has ended, and none replaces it: {problem}")
         if (rival := self.outranked.rival) is not None:
             found = replace(found, outranked_by=str(rival), reason=found.reason or str(self.outranked))
         if sick := self.sick:

@@ -70,6 +70,8 @@ def _describe_state(check: Watchdog) -> Row:
         "state": status.state.value,
         "ready": status.is_ready,
         "reason": reason,
+        "founding_problem": check.feed.founding_problem,
+        "loopback_problem": check.feed.problems.get("loopback"),
         "hung": status.hung,
         "work_blocked": status.work_blocked,
         "network_degraded": status.network_degraded,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import socket
+import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -15,6 +15,8 @@ from rapid.errors import EndpointError
 from rapid.log import log
 from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.parsing import normalize_address
+from rapid.runtime.own_host import Listener, is_local, is_own_name
+from rapid.runtime.own_host import is_wildcard as is_wildcard
 from rapid.settings import Settings
 from rapid.transport import resolver
 from rapid.transport.resolver import explained, is_address
@@ -31,6 +33,7 @@ objects of another event loop."""
 
 PROVIDER = "the seed provider"
 FAILED = "seed_lookups_failed"
+LOOPBACK_ONLY = "other hosts cannot reach this member"
 
 
 @dataclass(frozen=True)
@@ -123,12 +126,15 @@ class Discovery:
 
     A provider that raises, returns something else or takes longer than ``timeout`` seconds is counted in
     ``stats`` and logged once; the last good answer stays in use. ``as_written``: names are not resolved but
-    left to the transport.
+    left to the transport. Set ``listener`` once the member's port is bound.
     """
 
     def __init__(
         self, provider: SeedProvider, timeout: float, stats: Counter[str], *, as_written: bool = False
     ) -> None:
+        self.listener: Listener | None = None
+        self.loopback_problem: str | None = None
+        """Why the seeds on other hosts cannot reach this member, if it listens only on loopback."""
         self._provider = provider
         self._timeout = timeout
         self._stats = stats
@@ -150,11 +156,14 @@ class Discovery:
         self._addresses = {seed: held for seed, held in self._addresses.items() if seed in self._seeds}
         current = {PROVIDER, *map(str, self._seeds)}
         self._errors = {what: why for what, why in self._errors.items() if what in current}
-        return list(dict.fromkeys(address for group in found for address in group))
+        addresses = list(dict.fromkeys(address for group in found for address in group))
+        if self.listener is not None and self.listener.is_loopback and self.loopback_problem is None:
+            self._check_loopback(self.listener, me)
+        return addresses
 
     def seed_errors(self) -> dict[str, str]:
-        """Return the reason for each look-up that currently fails."""
-        return dict(self._errors)
+        """Return the reason for each look-up that currently fails, and why no seed reaches this member."""
+        return self._errors | ({"this member": self.loopback_problem} if self.loopback_problem else {})
 
     def close(self) -> None:
         """Cancel all look-ups. A thread that resolves a name ends by itself."""
@@ -180,8 +189,17 @@ class Discovery:
         return seeds
 
     async def _resolve(self, seed: Endpoint, me: Endpoint) -> list[Endpoint]:
-        if self._as_written or seed == me or is_address(seed.host):
+        listener = self.listener
+        if seed == me or is_address(seed.host):
             return [seed]
+        if self._as_written and not (listener and (listener.is_loopback or is_own_name(seed.host))):
+            return [seed]
+        addresses = await self._look_up_name(seed, me)
+        if listener is not None:
+            addresses = listener.recognise(seed, addresses, me)
+        return [seed] if self._as_written and addresses != [me] else addresses
+
+    async def _look_up_name(self, seed: Endpoint, me: Endpoint) -> list[Endpoint]:
         resolving = self._resolving.get(seed)
         if resolving is None:
             # a thread that hangs cannot be ended: one for each name is enough
@@ -198,12 +216,22 @@ class Discovery:
             self._report(str(seed), explained(error))
         else:
             self._errors.pop(str(seed), None)
-            if me in addresses and all(_is_local(address.host) for address in addresses):
+            if me in addresses and all(is_local(address.host) for address in addresses):
                 addresses.remove(me)
                 addresses.insert(0, me)
             self._addresses[seed] = addresses
         # an unresolved seed is kept, because the bootstrap election counts all seeds
         return self._addresses.get(seed) or [seed]
+
+    def _check_loopback(self, listener: Listener, me: Endpoint) -> None:
+        seeds = (address for seed in self._seeds for address in self._addresses.get(seed, [seed]))
+        self.loopback_problem = listener.explain_loopback(seed for seed in seeds if seed != me)
+        if self.loopback_problem is None:
+            return
+        if me.host == listener.bound.host:
+            log.report(logging.WARNING, LOOPBACK_ONLY, local=str(me), reason=self.loopback_problem)
+        else:  # a proxy at the advertised address may forward to it
+            log.warning(LOOPBACK_ONLY, local=str(me), reason=self.loopback_problem)
 
     def _finish_lookup(self, seed: Endpoint, done: asyncio.Task[list[Endpoint]]) -> None:
         del self._resolving[seed]
@@ -234,22 +262,6 @@ def _parse_seed(value: str | Endpoint) -> Endpoint:
     return endpoint
 
 
-def is_wildcard(host: str) -> bool:
-    """Whether the host is ``0.0.0.0`` or ``::``, which cannot be dialled."""
-    return is_address(host) and ip_address(host).is_unspecified
-
-
 def _by_address(host: str) -> tuple[int, int]:
     address = ip_address(host)
     return address.version, int(address)
-
-
-def _is_local(host: str) -> bool:
-    """Whether the address belongs to this machine, and so can be bound."""
-    family = socket.AF_INET6 if ip_address(host).version == 6 else socket.AF_INET
-    try:
-        with socket.socket(family, socket.SOCK_DGRAM) as trial:
-            trial.bind((host, 0))
-    except OSError:
-        return False
-    return True

@@ -49,6 +49,8 @@ _IN_PROGRESS = r"seed \S+ is not in a cluster yet|cluster \w+ has not admitted t
 """The reasons that a joiner also has when many processes start together."""
 _NO_SEED = r"no seed answered|seed \S+ (cannot be reached|does not answer)"
 """The reasons that it also has while the list of a witness lags behind a rollout."""
+FOUNDING_PATIENCE = 10
+"""The time after which survivors say why nobody replaces their cluster, in ``join_attempt_timeout``."""
 UNREACHABLE_AFTER = 8
 """Probe intervals for which connections to a member must fail. A member that has failed is removed sooner."""
 BLOCKED_AFTER = 10
@@ -92,6 +94,8 @@ class Watchdog:
         self._could_work_since = inf
         """Since when the member has been healthy, and has wanted a lease."""
         self._renewed_at = -inf
+        self._ended_at = inf
+        """Since when this member has known that its cluster has ended."""
         self._lag = self._silent_checks = 0
         self._logged_obstacle: str | None = None
         self._logged_mismatches: set[Endpoint] = set()
@@ -134,6 +138,8 @@ class Watchdog:
                     self._check_work()
             case Installed(configuration, cut):
                 self.installed_at, self._node_id, self.feed.delay = clock(), self.node.node_id, None
+                self._check_founding()
+                self._check_loopback(configuration.size)
                 if cut is not None:
                     self._follow_cut(cut)
                 if self.unreachable:
@@ -190,7 +196,25 @@ class Watchdog:
         self._compare_health_checks()
         self._check_lag()
         self._check_replicas()
+        self._check_founding()
+        self._check_loopback(0 if self.feed.view is None else self.feed.view.size)
         self._check_work()
+
+    def _check_founding(self) -> None:
+        problem, now = self.node.founding_problem, clock()
+        self._ended_at = inf if problem is None else min(self._ended_at, now)
+        if not problem or now < self._ended_at + FOUNDING_PATIENCE * self.node.settings.join_attempt_timeout:
+            problem = None
+        elif problem != self.feed.founding_problem:
+            self._lifecycle.no_founder(problem)
+        self.feed.founding_problem = problem
+
+    def _check_loopback(self, size: int) -> None:
+        # other members have admitted it, so they do reach it, perhaps through a proxy
+        if (problem := self.driver.loopback_problem) is not None and size <= 1:
+            self.feed.problems["loopback"] = problem
+        else:
+            self.feed.problems.pop("loopback", None)
 
     def _check_lag(self) -> None:
         if (lag := ceil(self.node.witness_lag)) <= self._lag:
@@ -329,7 +353,14 @@ class Watchdog:
         return None
 
     def _explain_lost_quorum(self) -> str:
-        view, outages = self.feed.view, self.driver.transport.outages.current()
+        view, outages, newest = (
+            self.feed.view,
+            self.driver.transport.outages.current(),
+            self.node.configuration,
+        )
+        has_founded = view is not None and newest is not None and str(newest.cluster_id) != view.cluster_id
+        if has_founded or self.node.founding_problem is not None:
+            return causes.ENDED
         voters = [*(voter.endpoint for voter in (view.voters if view else ())), *self.feed.seats]
         failed = {voter: outages[voter].reason for voter in voters if voter in outages}
         return causes.explain_lost_quorum(failed, len(voters))

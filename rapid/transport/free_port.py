@@ -38,6 +38,13 @@ async def try_bind(listen: Endpoint) -> None:
         raise BindError(f"cannot listen on {listen}: {reason}") from error
 
 
+def is_free(address: Endpoint) -> bool:
+    """Return whether no process listens at an IP address of this machine."""
+    family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
+    problem = _bind_error(family, socket.SOCK_STREAM, 0, "", tuple(address))
+    return problem is None or problem.errno not in IN_USE
+
+
 def _bind_error(family: int, kind: int, protocol: int, _: str, address: Any) -> OSError | None:
     """Return the error when a socket cannot have this address for itself."""
     # On Windows other sockets may share a port unless it is bound exclusively. Elsewhere none can share a

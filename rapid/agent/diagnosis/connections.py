@@ -42,6 +42,11 @@ _OTHER_TLS_REMEDY = (
 
 
 def find_wrong_addresses(facts: Facts) -> Iterator[Finding]:
+    for member in facts.reports:
+        if problem := member["loopback_problem"]:
+            text = f"Other hosts cannot reach {member['endpoint']}: {problem}."
+            remedy = "Restart it with an address that the other hosts can reach."
+            yield Finding("wrong_address", True, text, remedy, [member["endpoint"]])
     for answer in facts.answers:
         if (report := answer.report) is None or (own := report["endpoint"]) == answer.address:
             continue

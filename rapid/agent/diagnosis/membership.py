@@ -16,6 +16,7 @@ FLAPS = 2
 BEHIND_AFTER = 15.0
 """Seconds after which a member without the newest view is behind. Views spread in less than one."""
 
+_NEW_ID = "the cluster gets a new id: update each resource that checks fencing tokens."
 _ENDS = "Its process keeps ending without leaving. Read its log, and look for out-of-memory kills."
 _FLAPPING_REMEDIES = {
     "refused": f"{_ENDS} If it has not ended, look for a firewall that rejects connections to it.",
@@ -96,6 +97,11 @@ def find_lost_quorums(facts: Facts) -> Iterator[Finding]:
                 f"The majority is still working, and includes {name_some(others)}. Repair the network to it."
                 " Do not force a new cluster."
             )
+        elif stuck := [report for report in lost if report["founding_problem"]]:
+            remedy = (
+                f"This cluster cannot continue, and no new one is founded: {stuck[0]['founding_problem']}."
+                f" Or, if the missing seeds are down, {advise_new_cluster(lost)}. Either way, {_NEW_ID}"
+            )
         elif 2 * len(running) > newest["voters"]:
             remedy = (
                 "Enough voters are running: repair the network between them, or reduce the load on their"
@@ -110,17 +116,16 @@ def find_lost_quorums(facts: Facts) -> Iterator[Finding]:
 
 
 def _advise_survivors(survivors: list[Report]) -> str:
-    new_id = "the cluster gets a new id: update each resource that checks fencing tokens."
     if any(report["witness"] for report in survivors):
         return (
             "Repair the network to the missing voters, or delete their replicas on the platform. Do not"
             " force a new cluster. Once the witness no longer lists those voters, the survivors continue,"
-            f" and {new_id}"
+            f" and {_NEW_ID}"
         )
     return (
         "Start all missing voters again at the same addresses, with their state files if they had any, or"
         f" repair the network to them. Only if they are permanently lost, {advise_new_cluster(survivors)}."
-        f" Unless the voters still run or return with their state files, {new_id}"
+        f" Unless the voters still run or return with their state files, {_NEW_ID}"
     )
 
 
