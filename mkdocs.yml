@@ -59,6 +59,7 @@ nav:
   - Run:
       - operating.md
       - timing.md
+      - busy.md
       - status.md
       - health.md
       - tls.md

@@ -47,6 +47,8 @@ class _Arguments(TypedDict, total=False):
     view_history: int
     message_limit: int
     queue_limit: int
+    busy_timeout: Duration
+    share_gil: bool
 
 
 @public_value

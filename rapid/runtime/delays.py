@@ -12,6 +12,7 @@ from operator import attrgetter
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from rapid.concurrency.mailbox import find_running_loop
 from rapid.log import log
 from rapid.runtime import causes
 from rapid.runtime.stalls import Stall
@@ -138,7 +139,7 @@ class Delays:
         if (gil := self._gil) is None:
             return []
         # the library's thread may not have noticed its last wait yet
-        if asyncio._get_running_loop() is self._loop:
+        if find_running_loop() is self._loop:
             gil.read(monotonic())
         else:
             gil.step_aside()
@@ -151,7 +152,7 @@ class Delays:
         Only a holder of the GIL can shorten the switch interval. So a loop that becomes busy at once could
         otherwise keep the GIL from the library until the lease has ended.
         """
-        loop = asyncio._get_running_loop()
+        loop = find_running_loop()
         if (
             self._gil is not None
             and self._settings.share_gil

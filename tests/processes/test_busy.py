@@ -16,7 +16,7 @@ from tests.support.ports import free_endpoints
 from tests.support.processes import RAPID, Programs, run_command
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports a thread's wake-ups")
+pytestmark = pytest.mark.linux
 
 SECRET = "q8Zt3LmVx0Rk7Hs2Wd9Bn4Yc6Jf1Pg5A"
 TIMING = {"probe_interval": 0.4, "probe_timeout": 0.4, "join_timeout": 60}

@@ -7,7 +7,6 @@ import asyncio
 import logging
 import os
 from importlib import import_module
-from typing import Any
 
 import rapid
 from rapid.bench.embedded.caches import SeparateCaches

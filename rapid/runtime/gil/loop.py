@@ -8,6 +8,8 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+from rapid.concurrency.mailbox import find_running_loop
+from rapid.log import log
 from rapid.runtime.gil.selector import GilSelector
 
 
@@ -19,6 +21,8 @@ class GilLoop(asyncio.SelectorEventLoop):
         super().__init__(self.gil)
         if (own := getattr(self, "_ssock", None)) is not None:
             self.gil.signals.add(own)
+        else:
+            log.warning("a busy interpreter may delay the member longer", reason="asyncio has no _ssock")
         _lend_child_watcher()
 
     def add_reader(self, fd: Any, callback: Callable[..., object], *args: Any) -> None:  # type: ignore[override]  # its arguments are not checked
@@ -27,7 +31,7 @@ class GilLoop(asyncio.SelectorEventLoop):
         super().add_reader(fd, callback, *args)
 
     def call_soon_threadsafe(self, callback: Callable[..., object], *args: Any, context: Any = None) -> Any:  # type: ignore[override]  # the same
-        if asyncio._get_running_loop() is self:  # waking itself would cost three system calls
+        if find_running_loop() is self:  # waking itself would cost three system calls
             return self.call_soon(callback, *args, context=context)
         return super().call_soon_threadsafe(callback, *args, context=context)
 

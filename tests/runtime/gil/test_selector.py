@@ -11,10 +11,11 @@ from rapid import Cluster, Settings
 from tests.support.processes import run_python
 from tests.support.waiting import until
 
-pytest.importorskip("resource")
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports a thread's wake-ups")
+pytestmark = pytest.mark.linux
+if sys.platform != "linux":  # the modules below need its C library
+    pytest.skip("needs Linux", allow_module_level=True)
 
-from rapid.runtime.gil import selector  # noqa: E402 - it needs Linux
+from rapid.runtime.gil import selector  # noqa: E402 - see above
 from rapid.runtime.gil.meter import NO_WAIT, Wait  # noqa: E402 - the same
 from rapid.runtime.gil.patience import DEFAULT  # noqa: E402 - the same
 
