@@ -112,6 +112,14 @@ def test_a_slip_in_an_awaited_function_is_refused_at_once():
         assert_refused("provider", discovery.witness, function)
 
 
+def test_a_slip_in_a_function_for_an_integration_is_refused_at_once():
+    from rapid.integrations import asgi, fastapi
+
+    for function in (is_async, takes_five):
+        assert_refused("make", fastapi.lifespan, function)
+        assert_refused("key", lambda f: asgi.ShardMiddleware(is_async, key=f), function)
+
+
 def test_a_decorator_may_supply_arguments():
     @functools.wraps(takes_five)
     def supplied(member):

@@ -81,7 +81,11 @@ def replay_random_faults(seed):
         for _ in range(5):
             await network.add(app=app, cluster_name="world")
         updating = asyncio.create_task(update(network))
-        await network.inject_faults(30, kinds=["crash", "restart", "suspend", "partition"], longest=15)
+        first, *_, evicted = network.members
+        with network.isolate(evicted):
+            await network.until(lambda: first.view.size == 4, timeout=120)
+        await network.until(lambda: evicted.view.size == 5 and evicted.view == first.view, timeout=120)
+        await network.inject_faults(20, kinds=["crash", "restart", "suspend", "partition"], longest=15)
         updating.cancel()
         survivors = random.sample(network.members, 2)
         await network.crash(*(member for member in network.members if member not in survivors))
@@ -105,7 +109,10 @@ async def update_quietly(member, metadata):
     await asyncio.gather(member.update(metadata=metadata), return_exceptions=True)
 
 
-@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 60), marks=pytest.mark.verify)], ids=str)
+MORE_SEEDS = [pytest.param(range(first, first + 10), marks=pytest.mark.verify) for first in range(1, 60, 10)]
+
+
+@pytest.mark.parametrize("seeds", [range(1), *MORE_SEEDS], ids=str)
 def test_callbacks_and_views_add_up_through_faults_overflows_and_new_clusters(seeds):
     seen = sum(map(replay_random_faults, seeds), Counter())
     assert seen.keys() >= {"ViewGap", "Evicted", "joined", "removed", "updated"}

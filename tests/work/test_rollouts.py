@@ -92,7 +92,10 @@ def roll_out(seed):
     VirtualNetwork(seed=seed).run(main)
 
 
-@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(100), marks=pytest.mark.verify)], ids=str)
+HUNDRED = [pytest.param(range(first, first + 20), marks=pytest.mark.verify) for first in range(0, 100, 20)]
+
+
+@pytest.mark.parametrize("seeds", [range(1), *HUNDRED], ids=str)
 def test_in_a_rollout_the_oldest_leads_until_it_leaves_and_replicas_keep_their_keys(seeds):
     for seed in seeds:
         roll_out(seed)
