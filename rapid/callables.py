@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
@@ -11,6 +12,14 @@ from rapid.arguments import require_callable
 from rapid.errors import SettingsError
 
 Result = TypeVar("Result")
+
+_SIGNATURE_OPTIONS: dict[str, Any] = {"follow_wrapped": False}
+"""A decorator may pass other arguments than it takes."""
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    # an annotation may name a class that only type checkers import
+    _SIGNATURE_OPTIONS["annotation_format"] = Format.FORWARDREF
 
 
 def is_async(function: object) -> bool:
@@ -79,8 +88,7 @@ def _is(kind: Callable[[object], bool], function: object) -> bool:
 
 def _find_mismatch(function: Callable[..., object], count: int) -> str | None:
     try:
-        # a decorator may pass other arguments than it takes
-        signature = inspect.signature(function, follow_wrapped=False)
+        signature = inspect.signature(function, **_SIGNATURE_OPTIONS)
     except (TypeError, ValueError):  # some built-in functions have no signature
         return None
     try:

@@ -3,6 +3,7 @@
 import asyncio
 import functools
 import os
+import sys
 import threading
 from collections import deque
 from contextlib import suppress
@@ -118,6 +119,14 @@ def test_a_slip_in_a_function_for_an_integration_is_refused_at_once():
     for function in (is_async, takes_five):
         assert_refused("make", fastapi.lifespan, function)
         assert_refused("key", lambda f: asgi.ShardMiddleware(is_async, key=f), function)
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="earlier versions evaluate annotations at once")
+def test_an_annotation_may_name_what_only_type_checkers_import():
+    async def check(member: OnlyForTypeCheckers):  # noqa: F821
+        return True
+
+    Cluster(LISTEN, health_check=check)
 
 
 def test_a_decorator_may_supply_arguments():
