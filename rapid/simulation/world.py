@@ -398,21 +398,18 @@ class World:
         self._divide([[host] for host in alone] + [[host for host in self.hosts if host not in alone]])
 
     def partition(self, groups: Sequence[Sequence[Address]], *, bridges: Sequence[Address] = ()) -> None:
-        """Partition the network. Members reach their own group, the bridges, and members in no group.
+        """Partition the network. Members reach their own groups, the bridges, and members in no group.
 
-        ``bridges`` belong to every group. Any other member can be in one group only.
+        ``bridges`` belong to every group. Groups may overlap, but none may lie inside another.
         """
         spanning = self._population.select("bridges", bridges)
-        seen = set(spanning)
-        divided: list[list[Host]] = []
-        for group in groups:
-            hosts = self._population.select("groups", group)
-            for host in hosts:
-                if host in seen:
-                    raise ScenarioError("groups", f"{host} is in two groups; name a bridge in bridges=")
-                seen.add(host)
-            divided.append([*hosts, *spanning])
-        self._divide(divided)
+        divided = [self._population.select("groups", group) for group in groups]
+        for hosts in filter(None, divided):
+            if both := [host for host in hosts if host in spanning]:
+                raise ScenarioError("groups", f"{both[0]} is a bridge, and so in every group already")
+            if sum(set(hosts).issubset(other) for other in divided) > 1:
+                raise ScenarioError("groups", f"the group of {hosts[0]} lies inside another; leave one out")
+        self._divide([[*hosts, *spanning] for hosts in divided])
 
     def heal(self) -> None:
         """Make all links healthy and end any partition. Processes, machines and clocks do not change."""

@@ -146,10 +146,14 @@ def test_the_most_specific_condition_applies() -> None:
     assert world.network.plain
 
 
-def test_a_partition_with_a_bridge_lets_the_bridge_through() -> None:
+@pytest.mark.parametrize("overlaps", [False, True])
+def test_a_partition_with_a_bridge_lets_the_bridge_through(overlaps: bool) -> None:
     world = cluster(3)
     a, b, c = world.hosts
-    world.partition([["m0:7400"], ["m2:7400"]], bridges=["m1:7400"])
+    if overlaps:
+        world.partition([["m0:7400", "m1:7400"], ["m1:7400", "m2:7400"]])
+    else:
+        world.partition([["m0:7400"], ["m2:7400"]], bridges=["m1:7400"])
     between = world.network.between
     assert between(a, c, world.now) is None
     assert between(c, a, world.now) is None
