@@ -96,3 +96,19 @@ async def test_a_failed_join_names_two_processes_with_one_address(network):
     network.balance(seed, [member])
     with pytest.raises(rapid.JoinError, match=f"two processes advertise {member.endpoint}.*{seed}"):
         await network.add(advertise=member.endpoint, seeds=[seed])
+
+
+@pytest.mark.each_value
+@pytest.mark.parametrize("expected", [1, 2])
+@virtual
+async def test_a_survivor_founds_although_the_seeds_know_it_by_another_address(network, expected):
+    service = Service(network, 3, bootstrap_expect=expected)
+    first, survivor, restarted = service.addresses
+    seeds = service.options["seeds"] = [first, alias := network.address(), restarted]
+    network.balance(alias, [survivor])
+    await service.start(None)
+    await network.crash(first)
+    await service.settle([survivor, restarted])
+    await network.crash(restarted)
+    await network.add(restarted, seeds=seeds, bootstrap_expect=expected)
+    await service.settle([survivor, restarted])

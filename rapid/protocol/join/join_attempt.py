@@ -77,9 +77,16 @@ class JoinAttempt:
         self._is_first_join = context.configuration is None
         self._deadline = deadline
         self._contacts = Contacts(member.endpoint, settings, trusted)
-        stands_in = self._is_first_join and context.witness is None
+        self._follows_seeds = self._is_first_join and context.witness is None
+        """Whether the order of the seeds decides who founds. An evicted process also asks former members."""
         self._founding = Founding(
-            member, settings, self._contacts, now, allowed=founds, expected=expected, may_stand_in=stands_in
+            member,
+            settings,
+            self._contacts,
+            now,
+            allowed=founds,
+            expected=expected,
+            may_stand_in=self._follows_seeds,
         )
         self._timeouts = Timeouts(settings)
         self.contact: Endpoint | None = None
@@ -500,7 +507,7 @@ class JoinAttempt:
         admission = self._admission_problem if self._contacts.answers.select(Answer.MEMBER) else ""
         problem = (self._refusal or admission or self._last_problem) + self._contacts.problems(self.member)
         obstacle = (
-            self._founding.explain(self._context.now) if self._is_first_join and not self._refusal else ""
+            self._founding.explain(self._context.now) if self._follows_seeds and not self._refusal else ""
         )
         return f"{problem}; {obstacle}" if obstacle else problem
 

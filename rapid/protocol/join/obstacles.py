@@ -27,9 +27,10 @@ def explain_no_founder(contacts: Contacts, election: BootstrapElection | None) -
     cause = _explain_first_seed(contacts) if election is None else _explain_election(contacts, election)
     if not cause:
         return ""
-    if not (outside := answers.select(Answer.OUTSIDE)):
-        return cause
-    return f"the seeds that answer ({_name(outside)}) are in no working cluster; {cause}"
+    if outside := answers.select(Answer.OUTSIDE):
+        return f"the seeds that answer ({_name(outside)}) are in no working cluster; {cause}"
+    # the seeds may well run, behind a firewall or with another secret
+    return f"no seed answers; if none is running, {cause}" if contacts.next_seeds else cause
 
 
 def _explain_first_seed(contacts: Contacts) -> str:

@@ -55,7 +55,9 @@ class Replacement:
 
     def vote(self, request: JoinRequest, now: float) -> JoinStatus:
         """Answer a process that looks for a cluster, with this process' vote if it is a candidate."""
-        if self._may_ask and request.sender != self._context.me:
+        if request.sender == self._context.me:  # it has asked another of its own addresses
+            return JoinStatus.NOT_A_MEMBER
+        if self._may_ask:
             contacts = self._follow_seeds()
             if self._is_electing:
                 contacts.on_requested(request)
