@@ -292,8 +292,8 @@ def test_the_unit_s_tls_is_what_the_agent_reads() -> None:
 
 
 def test_the_agent_accepts_the_arguments_of_the_unit() -> None:
-    line = _section(_unit(), "Service")["ExecStart"]
-    arguments = line.replace("${LISTEN}", "10.0.0.7:7400").replace("$SEEDS", "--seed=10.0.0.5:7400").split()
+    line, (seeds,) = _section(_unit(), "Service")["ExecStart"], re.findall(r"SEEDS=(.*)", _unit())
+    arguments = line.replace("${LISTEN}", "10.0.0.7:7400").replace("$SEEDS", seeds).split()
     parser = argparse.ArgumentParser()
     configure(parser)
     assert configured(given(parser.parse_args(arguments[2:])), None).cluster() is not None
