@@ -83,7 +83,7 @@ def estimate_ratio(before: Sequence[float], after: Sequence[float]) -> Ratio:
     are_constant = runs >= FEWEST_RUNS and len({*before}) == len({*after}) == 1 and before[0] != after[0]
     fewest = _FEWEST_EQUAL if are_constant else FEWEST_RUNS
     if runs < fewest:
-        return Ratio(math.exp(shift), None, f"{UNDECIDED}; make at least {fewest}")
+        return Ratio(math.exp(shift), None, f"{UNDECIDED}; that takes {fewest} runs")
     margin = _measure_margin(first, second)
     verdict = _name_direction(shift) if abs(shift) > _NEGLIGIBLE else "nearly equal"
     interval = math.exp(shift - margin), math.exp(shift + margin)
