@@ -5,6 +5,8 @@ Many also derive from one of Python's own: ``except TimeoutError`` catches a :cl
 
 from __future__ import annotations
 
+import sys
+
 WITHOUT_SSL = (
     "this Python was built without the module ssl: build it again with the development files of OpenSSL"
     " (libssl-dev, openssl-devel), or use another Python"
@@ -28,6 +30,8 @@ class MissingExtraError(RapidError, ModuleNotFoundError):
             else f"it is not installed: pip install 'rapid-membership[{extra}]'"
         )
         super().__init__(f"{what} needs {name!r}: {remedy}", name=name)
+        if sys.version_info >= (3, 15) and name in sys.stdlib_module_names:
+            self.add_note(str(self))  # a traceback shows Python's own message in place of this one
         self.what = what
         """The module that needs the package."""
         self.extra = extra

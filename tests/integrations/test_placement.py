@@ -21,7 +21,7 @@ from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL, ROOT
 
-pytest.importorskip("ortools", reason="no OR-tools: they come with the extra declarative")
+pytest.importorskip("ortools", reason="no OR-tools, which has no wheel for Python 3.15")
 
 from examples.placement.member import described, working
 from examples.placement.tables import connect, create, placement

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -24,7 +25,8 @@ def env(tmp_path: Path) -> dict[str, str]:
 
 
 def test_the_interpreter_has_no_ssl_module(env: dict[str, str], tmp_path: Path) -> None:
-    assert "No module named 'ssl'" in run("-c", "import ssl", env=env, directory=tmp_path).stderr
+    error = run("-c", "import ssl", env=env, directory=tmp_path).stderr.splitlines()[-1]
+    assert re.match(r"ModuleNotFoundError: .*'ssl'", error)
 
 
 def test_two_members_form_a_cluster_and_leave(env: dict[str, str], tmp_path: Path) -> None:
@@ -55,7 +57,7 @@ def test_an_agent_names_the_remedy(options: tuple[str, ...], env: dict[str, str]
 
 def test_a_module_that_needs_it_through_another_names_the_remedy(env: dict[str, str], tmp_path: Path) -> None:
     done = run("-c", "import rapid.integrations.prometheus", env=env, directory=tmp_path)
-    assert done.stderr.splitlines()[-1].startswith("rapid.errors.MissingExtraError: ")
+    assert "\nrapid.errors.MissingExtraError: " in done.stderr
     assert BUILD in done.stderr
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import rapid
+from rapid.bench.peers import PEERS
 
 
 def bench(directory: str, arguments: str) -> subprocess.CompletedProcess[str]:
@@ -21,7 +22,7 @@ def main() -> None:
     assert "site-packages" in Path(rapid.__file__).parts, "this is the checkout, not the installed package"
     with TemporaryDirectory() as directory:
         run = bench(directory, "run bootstrap --nodes 3 --runs 1 --settle 2.5 --peers all")
-        assert "3 ok, 11 missing" in run.stdout, run.stdout
+        assert f"3 ok, {len(PEERS) - 3} missing" in run.stdout, run.stdout
         assert "missing: memberlist: needs a source checkout" in run.stderr, run.stderr
         assert "settling" in run.stderr, f"no progress was shown: {run.stderr}"
         bench(directory, "report")
