@@ -55,5 +55,6 @@ class NodeOptions:
     def first_join_timeout(self) -> float:
         """The seconds for the first join. A witness doubles the default, which a name cache can use up."""
         timeout, may_cache = self.settings.join_timeout, self.witness_wait and not self.witness_is_current
-        # by identity, so that the same number keeps its meaning when the application gives it
+        # By identity, so that 30 keeps its meaning when the application gives it. A flag would not survive
+        # dataclasses.replace(), and serializers refuse a subclass of float.
         return 2 * timeout if may_cache and timeout is Settings.lan().join_timeout else timeout
