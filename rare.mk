@@ -40,7 +40,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 .PHONY: linearizability tooz kubernetes-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
-.PHONY: package check-package other-python compat neighbours
+.PHONY: long-checks package check-package other-python compat neighbours
 
 ##@ Long checks
 
@@ -188,6 +188,10 @@ torchrun: $(PYTORCH)/.installed
 	$(PYTORCH)/bin/python -m benchmarks.torchrun $(addprefix --backends ,$(BACKENDS)) $(OPTIONS)
 
 ##@ Release
+
+## the long checks and the measurements on one commit, in about four hours; it resumes; OPTIONS=--help
+long-checks: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.release.long_checks $(OPTIONS)
 
 ## wheel and sdist into dist/
 package: $(VENV)/.uv

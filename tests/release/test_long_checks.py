@@ -1,0 +1,56 @@
+"""The long checks resume where they stopped, belong to one commit, and report what their runners print."""
+
+import pytest
+
+from tests.docs.test_commands import check
+from tests.support.processes import run_command
+
+from .long_checks import CHECKS, HEADING, Check, format_section, read_results, replace_section, run
+
+TINY = {
+    "tests": Check(
+        "a", "sh -c 'echo >> ../runs; echo == 1200 passed, 3 skipped in 1s; echo 4 passed in 2s'", 1
+    ),
+    "worlds": Check("b", "sh -c 'echo 0 of 17 worlds failed; test -e ../mended'", 1),
+}
+
+
+def commit(root):
+    identity = ("-c", "user.name=a", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false")
+    run_command("git", *identity, "commit", "--allow-empty", "--message=a", cwd=root)
+
+
+@pytest.fixture
+def root(tmp_path):
+    run_command("git", "init", tmp_path / "tree")
+    commit(tmp_path / "tree")
+    return tmp_path / "tree"
+
+
+def test_only_a_check_that_has_passed_on_this_commit_is_skipped(root, tmp_path):
+    out, page = tmp_path / "out", tmp_path / "page.md"
+    assert run(TINY, root, out) == ["worlds"]
+    assert "It fails" in format_section(TINY, read_results(out))
+    (tmp_path / "mended").touch()
+    assert (run(TINY, root, out), (tmp_path / "runs").read_text()) == ([], "\n")
+    page.write_text(f"# A\n\n{HEADING}\n\nstale\n\n## Next\n")
+    replace_section(page, format_section(TINY, read_results(out)))
+    assert "| 1,204 tests pass. |" in page.read_text()
+    assert page.read_text().endswith("| 17 worlds pass. |\n\n## Next\n")
+    assert (page.read_text().count("On commit"), "stale" in page.read_text()) == (1, False)
+    commit(root)
+    run({"tests": TINY["tests"]}, root, out)
+    assert (tmp_path / "runs").read_text() == "\n\n"
+    assert format_section(TINY, read_results(out)).count("On commit") == 2
+
+
+def test_a_changed_tree_or_a_missing_result_is_refused(root, tmp_path):
+    with pytest.raises(SystemExit, match="new-file"):
+        run({"a": Check("a", "touch new-file", 1)}, root, tmp_path / "out")
+    with pytest.raises(SystemExit, match="have not run: tests, worlds"):
+        format_section(TINY, read_results(tmp_path / "out"))
+
+
+@pytest.mark.parametrize("name", CHECKS)
+def test_each_command_exists(name):
+    check(CHECKS[name].command)
