@@ -18,7 +18,7 @@ def explain_absence(module):
 
 
 def require(module):
-    """Skip a test that needs a module in another process, where no ImportError tells of it."""
+    """Skip a test or a file whose module has no wheel. Needed only where no ImportError tells of it."""
     if reason := explain_absence(module):
         pytest.skip(reason, allow_module_level=True)
 
