@@ -131,7 +131,7 @@ def used(first: str, second: str, use: str) -> list[str]:
     return done.stdout.splitlines()
 
 
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="only Linux tells the names of threads")
+@pytest.mark.linux
 @pytest.mark.parametrize("use", USES)
 def test_a_child_forked_while_the_application_uses_grpc_is_told_what_to_do(use: str) -> None:
     """It would hang, or be ended by gRPC."""

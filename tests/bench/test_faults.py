@@ -169,6 +169,7 @@ class TestWithoutRights:
         assert only(tmp_path / "db").problem == "no network to break: only root may make network namespaces"
         assert "loss-out of 5 rapid, run 1: missing: no network to break" in capsys.readouterr().out
 
+    @pytest.mark.linux
     def test_an_invalid_period_is_rejected(self, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
         assert main(["bench", "run", "flipflop", "--period", "0", "--db", str(tmp_path / "db")]) == 2
         assert "--period 0: expected more than 0" in capsys.readouterr().err

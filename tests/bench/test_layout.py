@@ -134,6 +134,7 @@ def test_one_real_cluster_gives_a_bootstrap_and_a_crash_beside_the_model(tmp_pat
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.linux
 def test_a_run_that_times_out_is_stored_with_its_views(store, monkeypatch):
     async def wait_for_too_many(trial, options):
         await trial.form()
@@ -214,6 +215,7 @@ def test_a_file_of_format_4_is_reported_beside_the_paper(tmp_path):
     assert "memberlist, failed" in sizes.plots[0]().svg
 
 
+@pytest.mark.linux
 def test_a_legend_has_only_systems_that_ran(store, tmp_path):
     session = store.session(ORIGIN)
     bootstrap_of_three(store, session)

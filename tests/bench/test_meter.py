@@ -18,6 +18,8 @@ from rapid.bench.progress import Progress
 from rapid.bench.simulated import SYSTEM
 from tests.support.processes import ROOT, run_python
 
+pytestmark = pytest.mark.linux
+
 BURN = "import os, time\nwhile time.process_time() < 0.2: pass\nos.write(1, b'x')\nos.read(0, 1)"
 PARENT = f"import subprocess, sys\nsubprocess.run([sys.executable, '-c', {BURN!r}])"
 DATAGRAMS = """

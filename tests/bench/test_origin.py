@@ -10,6 +10,8 @@ from rapid import __version__
 from rapid.bench import origin
 from tests.support.processes import run_command
 
+pytestmark = pytest.mark.linux
+
 
 @pytest.fixture
 def installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:

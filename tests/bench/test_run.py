@@ -20,6 +20,8 @@ from rapid.cli import main
 
 from .fakes import ORIGIN, RUN, environment, only
 
+pytestmark = pytest.mark.linux
+
 
 @pytest.mark.parametrize("command", ["run", "report"])
 def test_the_help_names_every_experiment(command: str, capsys: pytest.CaptureFixture[str]) -> None:

@@ -6,7 +6,6 @@ import argparse
 import dataclasses
 import json
 import os
-import sys
 
 import pytest
 
@@ -167,7 +166,7 @@ def test_the_log_for_people_has_one_printable_line_for_each_event(capsys: pytest
     assert traceback[-1] == "ValueError: of a peer"
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="where there are such policies")
+@pytest.mark.linux
 def test_a_policy_that_somebody_chose_stays() -> None:
     script = (
         "import os; os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0)); "

@@ -20,7 +20,7 @@ from rapid.declarative import DataError, Model, SolveTimeout, program, solver
 from .policies import BALANCE, CAPACITY, FEWEST_MOVES, Tables
 from .test_oracle import database
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+pytestmark = pytest.mark.linux
 
 
 def cluster(members, shards, unit, slack=1.3, seed=0):

@@ -14,7 +14,7 @@ from tests.processes.waiting import LOCAL, form
 from tests.support.processes import is_running, parent_of, run_python, started
 from tests.support.waiting import until, wait_until
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="counts threads in /proc")
+pytestmark = pytest.mark.linux
 
 APPLICATION = """
 import json, os, pathlib, sys

@@ -15,6 +15,8 @@ from rapid.runtime import directory, presence
 from rapid.runtime.directory_proofs import DirectoryProofs
 from rapid.testing import VirtualNetwork
 
+pytestmark = pytest.mark.linux
+
 AT_ONCE = 0.5
 CLEAN_UP = 0.6
 TWO = "two workers at once"

@@ -376,7 +376,7 @@ def test_the_file_may_be_used_on_another_thread_later(tmp_path: Path) -> None:
     assert content(tmp_path / "state") == plain(STATE)
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="other systems have POSIX locks only")
+@pytest.mark.linux
 def test_the_lock_outlasts_a_copy_of_the_file_by_the_same_process(tmp_path: Path) -> None:
     path = tmp_path / "state ?#%"
     # as earlier releases and SQLite's own tools open it

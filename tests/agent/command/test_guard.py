@@ -6,7 +6,6 @@ import asyncio
 import errno
 import os
 import signal
-import sys
 
 import pytest
 
@@ -15,7 +14,7 @@ from rapid.runtime.services.clock import clock
 from tests.support.processes import is_running, parent_of
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the tests read /proc")
+pytestmark = pytest.mark.linux
 
 STUBBORN = "trap '' TERM; sleep 300 & trap ': > term' TERM; echo $! $$ > pids.tmp; mv pids.tmp pids; "
 STUBBORN += "while :; do wait; done"

@@ -147,7 +147,7 @@ async def test_under_nohup_a_hang_up_ends_nothing(programs):
 
 
 @pytest.mark.failover
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux names the sender of a signal")
+@pytest.mark.linux
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGUSR1])
 async def test_a_signal_to_all_processes_reaches_the_command_once(programs, number):
     member, pid = await start_counter(programs)

@@ -1,12 +1,10 @@
 """The benchmark of ``rapid.preload()`` measures two different starts."""
 
-import sys
-
 import pytest
 
 from benchmarks.preload import measure
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+@pytest.mark.linux
 def test_a_preloaded_worker_shares_more_of_its_memory():
     assert 0 < measure("preloaded").values["private_mb"] < 0.8 * measure("plain").values["private_mb"]

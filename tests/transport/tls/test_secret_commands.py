@@ -137,7 +137,7 @@ async def test_a_variable_is_rotated_by_rolling_restarts(programs):
 
 
 @pytest.mark.verify
-@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@pytest.mark.linux
 async def test_no_process_of_rapid_run_has_the_secret_in_its_arguments(programs):
     command = ["run", "--name=job", "--listen=127.0.0.1:0", "--settings=local", "--", "sleep", "60"]
     runner = programs.start(sys.executable, "-m", "rapid", *command, env=os.environ | {"RAPID_SECRET": OLD})
