@@ -13,13 +13,17 @@ from rapid.errors import SettingsError
 
 Result = TypeVar("Result")
 
-_SIGNATURE_OPTIONS: dict[str, Any] = {"follow_wrapped": False}
-"""A decorator may pass other arguments than it takes."""
+_SIGNATURE_OPTIONS: dict[str, Any] = {}
 if sys.version_info >= (3, 14):
     from annotationlib import Format
 
     # an annotation may name a class that only type checkers import
     _SIGNATURE_OPTIONS["annotation_format"] = Format.FORWARDREF
+
+
+def read_signature(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Return a function's signature, also if its annotations cannot be evaluated."""
+    return inspect.signature(function, follow_wrapped=follow_wrapped, **_SIGNATURE_OPTIONS)
 
 
 def is_async(function: object) -> bool:
@@ -88,7 +92,8 @@ def _is(kind: Callable[[object], bool], function: object) -> bool:
 
 def _find_mismatch(function: Callable[..., object], count: int) -> str | None:
     try:
-        signature = inspect.signature(function, **_SIGNATURE_OPTIONS)
+        # a decorator may pass other arguments than it takes
+        signature = read_signature(function, follow_wrapped=False)
     except (TypeError, ValueError):  # some built-in functions have no signature
         return None
     try:

@@ -11,6 +11,7 @@ from contextvars import copy_context
 from typing import Any
 
 from rapid.arguments import require_callable
+from rapid.callables import read_signature
 from rapid.errors import LeaseLost, SettingsError
 from rapid.runtime.services.lease import Lease, current
 
@@ -39,7 +40,7 @@ class Stop(threading.Event):
 def requires_arguments(function: Callable[..., object], count: int) -> bool:
     """Return whether a function cannot be called with fewer than this many positional arguments."""
     try:
-        inspect.signature(function).bind(*[None] * (count - 1))
+        read_signature(function).bind(*[None] * (count - 1))
     except TypeError:
         return True
     except ValueError:  # a built-in function may have no signature

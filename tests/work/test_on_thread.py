@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 from math import inf
 
@@ -11,7 +12,7 @@ import pytest
 from rapid import Lease, LeaseLost, SettingsError
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.lease import current
-from rapid.work.on_thread import OnThread, Stop
+from rapid.work.on_thread import OnThread, Stop, requires_arguments
 
 WHAT = "a function"
 
@@ -105,3 +106,10 @@ def test_the_event_is_set_from_the_end_of_the_lease_on() -> None:
 def test_what_cannot_be_called_is_refused() -> None:
     with pytest.raises(SettingsError, match="^run: 3"):
         OnThread("run", 3, WHAT)  # type: ignore[arg-type]  # on purpose
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="earlier releases evaluate annotations at once")
+def test_an_annotation_may_name_a_class_that_only_type_checkers_import():
+    def run(token: OnlyForTypeCheckers, stop): ...  # noqa: F821 - that is the case
+
+    assert requires_arguments(run, 2)
