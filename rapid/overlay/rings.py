@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, lru_cache
 from itertools import chain, repeat
 from operator import itemgetter
-from struct import Struct, pack, unpack
+from struct import Struct, pack
 from typing import Any, TypeVar
 
 from xxhash import xxh64_digest, xxh64_intdigest
@@ -24,9 +25,10 @@ BLOCK = 32
 SPARSE = 8
 """A ring is divided anew when its blocks average less than one in this many of :data:`BLOCK` endpoints."""
 _PORT = Struct("<i")
-_LANE = Struct(">xq")
-"""A packed key. Its first byte keeps the carry from the next key, and is dropped to wrap this one."""
+_LANE = 9
+"""The bytes of a key among others in one integer. The first keeps a carry from reaching the next key."""
 _T = TypeVar("_T")
+_Source = tuple[Sequence[int], Sequence[Endpoint], bytes]
 _HALF = 1 << 63
 _MASK = (1 << 64) - 1
 
@@ -64,21 +66,15 @@ def key_columns(endpoints: Sequence[Endpoint], k: int) -> Iterator[Sequence[int]
         rows = [ring_keys(endpoint, k) for endpoint in endpoints]
         yield from zip(*rows, strict=True) if rows else repeat((), k)
         return
-    yield from map(_unpack_keys, _pack_keys(endpoints, k))
-
-
-def _pack_keys(endpoints: Sequence[Endpoint], k: int) -> Iterator[bytes]:
-    """Yield the keys of these endpoints for each ring, with a :data:`_LANE` for each endpoint."""
     hosts = _hash_column(list(map(itemgetter(0), endpoints)), str.encode, 31, k)
     ports = _hash_column(list(map(itemgetter(1), endpoints)), _PORT.pack, 1, k)
     for host_parts, port_parts in zip(hosts, ports, strict=True):
-        yield (host_parts + port_parts).to_bytes(_LANE.size * len(endpoints))
-
-
-def _unpack_keys(packed: bytes) -> Sequence[int]:
-    keys = bytearray(packed)
-    del keys[:: _LANE.size]
-    return unpack(f">{len(keys) // 8}q", keys)
+        lanes = bytearray((host_parts + port_parts).to_bytes(_LANE * len(endpoints)))
+        del lanes[::_LANE]  # dropping the carries wraps the keys
+        keys = array("q", lanes)
+        if sys.byteorder == "little":
+            keys.byteswap()
+        yield keys
 
 
 def _hash_column(parts: list[_T], encode: Callable[[_T], bytes], factor: int, k: int) -> Iterator[int]:
@@ -87,7 +83,7 @@ def _hash_column(parts: list[_T], encode: Callable[[_T], bytes], factor: int, k:
     One multiplication or addition then serves all endpoints.
     """
     if parts.count(parts[0]) == len(parts):  # most clusters have one port, or one host
-        ones = int.from_bytes((1).to_bytes(_LANE.size) * len(parts))
+        ones = int.from_bytes((1).to_bytes(_LANE) * len(parts))
         yield from (factor * xxh64_intdigest(encode(parts[0]), ring) * ones for ring in range(k))
         return
     encoded = list(map(encode, parts))
@@ -128,26 +124,24 @@ class _UnsortedBlock(Block):
     """A block that selects and sorts its endpoints when it is first used.
 
     A member needs only the blocks around itself and around the members that change, so most blocks of a
-    large cluster are never sorted. ``source`` has the packed keys of the whole ring, the endpoint of each,
-    and the number of its block.
+    large cluster are never sorted. ``source`` has the keys of the whole ring, the endpoint of each, and the
+    number of its block.
     """
 
     __slots__ = ("_number", "_source")
 
-    def __init__(self, source: tuple[bytes, Sequence[Endpoint], bytes], number: int) -> None:
-        self._source: tuple[bytes, Sequence[Endpoint], bytes] | None = source
+    def __init__(self, source: _Source, number: int) -> None:
+        self._source: _Source | None = source
         self._number = number
 
     def __getattr__(self, name: str) -> Any:
         # two threads may sort at once, with the same result
         if name in Block.__slots__ and (source := self._source) is not None:
-            packed, endpoints, numbers = source
-            keys, found, at = list[int](), [], -1
+            keys, endpoints, numbers = source
+            places, at = [], -1
             while (at := numbers.find(self._number, at + 1)) >= 0:
-                keys += _LANE.unpack_from(packed, _LANE.size * at)
-                found.append(endpoints[at])
-            ascending, ordered = _sort_by_keys(keys, found)
-            self.keys, self.endpoints = array("q", ascending), list(ordered)
+                places.append(at)
+            self.keys, self.endpoints = _sort_by_keys(keys, endpoints, places)
             self._source = None
         return object.__getattribute__(self, name)
 
@@ -172,14 +166,16 @@ class Ring:
         return cls(blocks, [block.keys[0] for block in blocks[1:]], len(keys))
 
     @classmethod
-    def unsorted(cls, packed: bytes, endpoints: Sequence[Endpoint]) -> Ring:
-        """Build a ring from packed keys in any order, and sort nothing yet. ``endpoints`` must not change.
+    def unsorted(cls, keys: Sequence[int], endpoints: Sequence[Endpoint]) -> Ring:
+        """Build a ring from keys in any order, and sort nothing yet. The arguments must not change.
 
-        Keys are uniformly distributed, so equal ranges of their first byte make blocks of similar sizes.
+        Keys are uniformly distributed, so equal ranges of their highest byte make blocks of similar sizes.
+        These have half the usual size, which halves the cost of a first use.
         """
-        width = max(1, min(256, 256 * BLOCK // len(endpoints)))
-        numbers = packed[1 :: _LANE.size].translate(_number_blocks(width))
-        source, used = (packed, endpoints, numbers), [n for n in range(255 // width + 1) if n in numbers]
+        width = max(1, min(256, 128 * BLOCK // len(endpoints)))
+        highest = array("q", keys).tobytes()[7 if sys.byteorder == "little" else 0 :: 8]
+        numbers = highest.translate(_number_blocks(width))
+        source, used = (keys, endpoints, numbers), [n for n in range(255 // width + 1) if n in numbers]
         bounds = [(number * width << 56) - _HALF for number in used[1:]]
         return cls([_UnsortedBlock(source, number) for number in used], bounds, len(endpoints))
 
@@ -270,42 +266,35 @@ def rings_of(endpoints: Iterable[Endpoint], k: int) -> tuple[Ring, ...]:
 
 def make_rings(endpoints: Sequence[Endpoint], k: int) -> Work[tuple[Ring, ...]]:
     """Build the K rings of these endpoints. Of large rings only the first is sorted, which orders a view."""
-    size, rings = len(endpoints), list[Ring]()
-    if size <= AT_ONCE:
-        for column in key_columns(endpoints, k):
-            rings.append((yield from _sort_ring(column, endpoints)))
-        return tuple(rings)
-    columns, endpoints = _pack_keys(endpoints, k), tuple(endpoints)
-    rings.append((yield from _sort_ring(_unpack_keys(next(columns)), endpoints)))
-    for packed in columns:
-        rings.append(Ring.unsorted(packed, endpoints))
-        yield size
+    size, endpoints, rings = len(endpoints), tuple(endpoints), list[Ring]()
+    for keys in key_columns(endpoints, k):
+        yield size // 2
+        if rings and size > AT_ONCE:
+            rings.append(Ring.unsorted(keys, endpoints))
+            yield size // 2
+        else:
+            rings.append(Ring.of(*_sort_by_keys(list(keys), endpoints, list(range(size)))))
+            yield size
     return tuple(rings)
-
-
-def _sort_ring(column: Sequence[int], endpoints: Sequence[Endpoint]) -> Work[Ring]:
-    yield len(endpoints) // 2
-    keys, ordered = _sort_by_keys(list(column), endpoints)
-    ring = Ring.of(array("q", pack(f"{len(keys)}q", *keys)), list(ordered))
-    yield len(endpoints)
-    return ring
 
 
 @cache
 def _number_blocks(width: int) -> bytes:
-    """Return the table that translates the first byte of a signed key to its block, of ``width`` values."""
+    """Return the table that translates the highest byte of a signed key to its block, of ``width`` values."""
     return bytes([(byte ^ 0x80) // width for byte in range(256)])
 
 
-def _sort_by_keys(keys: list[int], endpoints: Sequence[Endpoint]) -> tuple[Sequence[int], Sequence[Endpoint]]:
-    """Return the keys in ascending order and the endpoint at each; ties by endpoint."""
-    if len(keys) < 2:
-        return keys, endpoints
-    places = sorted(range(len(keys)), key=keys.__getitem__)
-    if len(set(keys)) < len(keys):  # collisions are very rare unless they are crafted
+def _sort_by_keys(
+    keys: Sequence[int], endpoints: Sequence[Endpoint], places: list[int]
+) -> tuple[array[int], list[Endpoint]]:
+    """Return the keys at these places in ascending order, and the endpoint of each; ties by endpoint."""
+    if len(places) < 2:
+        return array("q", [keys[at] for at in places]), [endpoints[at] for at in places]
+    places.sort(key=keys.__getitem__)
+    ascending = itemgetter(*places)(keys)
+    if len(set(ascending)) < len(places):  # collisions are very rare unless they are crafted
         places.sort(key=lambda at: (keys[at], endpoints[at]))
-    pick = itemgetter(*places)
-    return pick(keys), pick(endpoints)
+    return array("q", pack(f"{len(places)}q", *ascending)), list(itemgetter(*places)(endpoints))
 
 
 def change_rings(

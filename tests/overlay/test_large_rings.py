@@ -50,14 +50,12 @@ def test_the_first_query_of_an_unsorted_ring_finds_the_neighbours():
 
 def test_equal_keys_are_ordered_by_endpoint():
     endpoints = [Endpoint("h", port) for port in range(400, 0, -1)]
-    assert rings.Ring.unsorted(bytes(9 * 400), endpoints).endpoints == endpoints[::-1]
+    assert rings.Ring.unsorted([0] * 400, endpoints).endpoints == endpoints[::-1]
 
 
 def test_a_member_sorts_only_the_blocks_around_itself(monkeypatch):
     members, sizes, sort = make_members(range(2000)), [], rings._sort_by_keys
-    monkeypatch.setattr(
-        rings, "_sort_by_keys", lambda keys, them: sizes.append(len(keys)) or sort(keys, them)
-    )
+    monkeypatch.setattr(rings, "_sort_by_keys", lambda *given: sizes.append(len(given[2])) or sort(*given))
     configuration = Configuration.of(CLUSTER, 1, members, 10)
     me = members[0].endpoint
     assert len(configuration.subjects(me)) == len(configuration.observers(me)) == 10
