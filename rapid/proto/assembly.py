@@ -80,13 +80,16 @@ class Assembly(ABC):
         raw = parsed(data)
         if raw.WhichOneof("body") != self.field:
             raise WireError(HEADER)
-        if work.of(raw) > work.LIMIT:
+        if self._measure(raw) > work.LIMIT:
             raise WireError(WORK)
         body = getattr(raw, self.field)
         if not self._begun:
             self._begin(body)
             self._begun = True
         return self._add(body)
+
+    def _measure(self, raw: pb.Message) -> int:
+        return work.of(raw)
 
     def _read_values(self, parts: Sequence[pb.ValuePart]) -> list[Value]:
         self.memory += sum(memory_size.CHANGE + len(part.name) + len(part.data) for part in parts)
@@ -136,9 +139,13 @@ class _WithMembers(Assembly):
     @abstractmethod
     def _message(self, configuration: Configuration) -> Message: ...
 
+    def _measure(self, raw: pb.Message) -> int:
+        """Leave the metadata to :meth:`_add`, which spares a pass over all members."""
+        return work.without_metadata(self._part(getattr(raw, self.field)))
+
     def _add(self, raw: Any) -> Steps:
-        k = self.header.k or 0
-        members = values.read_members(self._part(raw).members)
+        k, part = self.header.k or 0, self._part(raw)
+        members = values.read_members(part.members, work.LIMIT - work.without_metadata(part))
         expected = len(self._members) + len(members)
         self._members.update({member.endpoint: member for member in members})
         if len(self._members) < expected:

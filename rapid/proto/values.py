@@ -173,19 +173,28 @@ def read_member(raw: pb.Member) -> Member:
     return Member(read_endpoint(raw.endpoint), node_id, _read_map(raw.metadata), not raw.non_voter)
 
 
-def read_members(raw: Sequence[pb.Member]) -> list[Member]:
-    """Do the same as :func:`read_member` for a list. A long one is read by columns, which is faster."""
+def read_members(raw: Sequence[pb.Member], most_entries: float = inf) -> list[Member]:
+    """Do the same as :func:`read_member` for a list. A long one is read by columns, which is faster.
+
+    Raises :class:`WireError` before it converts more than ``most_entries`` entries of metadata.
+    """
     if len(raw) < BY_COLUMNS:
+        if most_entries < inf and sum(len(one.metadata) for one in raw) > most_entries:
+            raise WireError(WORK)
         return list(map(read_member, raw))
-    hosts, ports, node_ids, metadata, votes = [], [], [], [], []
-    no_metadata = checked_metadata({})
-    for one in raw:
+    hosts, ports, node_ids = [], [], []
+    metadata, votes = [checked_metadata({})] * len(raw), [True] * len(raw)
+    for at, one in enumerate(raw):
         address = one.endpoint
         hosts.append(address.host)
         ports.append(address.port)
         node_ids.append(one.node_id)
-        metadata.append(_read_map(entries) if (entries := one.metadata) else no_metadata)
-        votes.append(not one.non_voter)
+        if entries := one.metadata:
+            if (most_entries := most_entries - len(entries)) < 0:
+                raise WireError(WORK)
+            metadata[at] = _read_map(entries)
+        if one.non_voter:
+            votes[at] = False
     if set(map(len, node_ids)) != {NodeId.SIZE}:
         raise WireError(IDENTIFIER)
     if 0 in ports:

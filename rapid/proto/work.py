@@ -56,6 +56,11 @@ def of(raw: pb.Message) -> int:
     return 1 if measure is None else measure(getattr(raw, str(kind)))
 
 
+def without_metadata(raw: pb.Snapshot) -> int:
+    """Return the units of a snapshot, less one for each entry of its members' metadata."""
+    return CHANGE * len(raw.members) + PART * len(raw.values)
+
+
 def _of_members(members: Any) -> int:
     least = CHANGE * len(members)
     return least if least > LIMIT else sum(map(of_member, members))

@@ -265,3 +265,17 @@ def test_gossip_is_passed_on_piece_by_piece() -> None:
     assert told.alerts == facts.alerts[: len(told.alerts)] != ()
     assert reader.unfinished
     assert held.size == 0
+
+
+@pytest.mark.parametrize("count", [1, 20], ids=["one by one", "by columns"])
+@pytest.mark.parametrize(("excess", "reason"), [(0, "configuration"), (1, "work")])
+def test_the_metadata_of_a_snapshot_count_towards_the_work_of_a_piece(count, excess, reason):
+    piece = pb.Snapshot()
+    for number in range(count):
+        piece.members.add(endpoint=pb.Endpoint(host="m", port=1 + number), node_id=bytes(16))
+    for number in range(work.LIMIT - work.CHANGE * count + excess):
+        piece.members[number % count].metadata[f"{number:x}"] = ""
+    rejected, reader = [], FrameReader(1 << 20)
+    for frame in chunks(pb.Message(snapshot=SNAPSHOT), pb.Message(snapshot=piece), kind="snapshot", k=3):
+        reader.messages(frame, rejected.append)
+    assert [error.reason for error in rejected] == [reason]
