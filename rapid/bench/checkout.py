@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import time
 from math import inf
 from pathlib import Path
@@ -21,8 +22,9 @@ def is_checkout() -> bool:
 def find_other_checkout() -> Path | None:
     """Return the checkout around the working directory, if its sources differ from the running package's."""
     here = Path.cwd()
-    checkouts = (one for one in (here, *here.parents) if (one / PEER_SOURCES.relative_to(ROOT)).is_dir())
-    found = next((one for one in checkouts if (one / "rapid" / "__init__.py").is_file()), None)
+    # unlike pathlib, os.path also answers for a directory that this user may not search
+    checkouts = (one for one in (here, *here.parents) if os.path.isdir(one / PEER_SOURCES.relative_to(ROOT)))
+    found = next((one for one in checkouts if os.path.isfile(one / "rapid" / "__init__.py")), None)
     return found if found and digest_sources(found / "rapid") != digest_sources(ROOT / "rapid") else None
 
 

@@ -1,5 +1,6 @@
 """Runs that differ are never pooled, and no summary hides a failed, disturbed or simulated run."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -8,7 +9,10 @@ from dataclasses import replace
 
 import pytest
 
+from rapid import Settings
+from rapid.agent.reports import as_listening
 from rapid.bench import calibration, checkout, report
+from rapid.bench.embedded.settings import describe_member
 from rapid.bench.environment import find_tuning
 from rapid.bench.overview import format_results
 from rapid.bench.runner import load_results
@@ -143,3 +147,10 @@ def test_a_checkout_that_is_not_the_running_package_is_found(tmp_path, monkeypat
     (clone / "rapid" / "untracked.py").write_text("two")
     assert checkout.find_other_checkout() == clone
     assert checkout.digest_sources(clone / "rapid", since=time.time() - 600).endswith("+edited")
+
+
+def test_the_agent_and_the_plain_program_describe_themselves_alike():
+    settings = Settings.lan(h=8)
+    listening = json.loads(json.dumps(as_listening("a:1", "b", settings)), parse_constant=pytest.fail)
+    assert listening.items() >= describe_member(settings).items()
+    assert listening["settings"]["h"] == 8
