@@ -6,7 +6,7 @@ import sys
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import cache, lru_cache
+from functools import lru_cache
 from itertools import chain, repeat
 from operator import itemgetter
 from struct import Struct, pack
@@ -278,7 +278,7 @@ def make_rings(endpoints: Sequence[Endpoint], k: int) -> Work[tuple[Ring, ...]]:
     return tuple(rings)
 
 
-@cache
+@lru_cache(maxsize=1)
 def _number_blocks(width: int) -> bytes:
     """Return the table that translates the highest byte of a signed key to its block, of ``width`` values."""
     return bytes([(byte ^ 0x80) // width for byte in range(256)])
