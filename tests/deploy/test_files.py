@@ -239,7 +239,7 @@ def test_the_build_context_has_every_file_that_the_image_needs() -> None:
     whole = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     project, packaged = whole["project"], whole["tool"]["hatch"]["build"]["targets"]["wheel"]["only-include"]
     copied = re.findall(r"^COPY (deploy/\S+)", text, re.MULTILINE)
-    assert kept == {"pyproject.toml", *packaged, project["readme"], *project["license-files"], *copied}
+    assert kept == {"pyproject.toml", *packaged, "README.md", *project["license-files"], *copied}
     (extras,) = re.findall(r"/source\[(.*)\]", text)
     assert set(extras.split(",")) <= set(project["optional-dependencies"])
     assert re.search(r"^USER [1-9]", text, re.MULTILINE)

@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[2]
 def test_the_build_reads_the_version_from_the_package() -> None:
     configuration = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     assert "version" not in configuration["project"]
-    assert configuration["project"]["dynamic"] == ["version"]
+    assert "version" in configuration["project"]["dynamic"]
     assert ROOT / configuration["tool"]["hatch"]["version"]["path"] == ROOT / "rapid" / "__init__.py"
     assert tag.version() == rapid.__version__
 

@@ -64,7 +64,7 @@ def _list_entrances() -> list[tuple[object, str, str]]:
 
 def _find_attributes(path: str) -> Mapping[str, Any]:
     try:
-        return vars(resolve_name(path))
+        return dict(vars(resolve_name(path)))
     except (ImportError, AttributeError):
         return {}
 
