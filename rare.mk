@@ -115,7 +115,7 @@ prometheus: $(VENV)/.installed-dev prometheus-servers
 ## placement with its tables in a real PostgreSQL server
 postgres: $(VENV)/.installed-dev
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || .ci/need initdb:postgresql
-	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative tests/work/test_shared_pools.py
+	$(BIN)/python -m pytest -m postgres $(PYTEST_FLAGS) tests/declarative tests/work/test_shared_pools.py tests/work/test_libraries.py
 
 # OPTIONS=--no-partitions runs without root; the histories come to build/linearizability
 ## calls on real processes under faults, checked by Porcupine; needs Go, and root on Linux

@@ -10,13 +10,17 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
-from weakref import WeakKeyDictionary, ref
+from weakref import ref
 
-_handlers: WeakKeyDictionary[asyncio.Task[Any], list[tuple[ref[Any], ref[BaseException]]]] = (
-    WeakKeyDictionary()
-)
-"""The greenlets of each task that have caught a cancellation, each with that exception."""
+
+def _get_handlers(task: Any) -> list[tuple[ref[Any], ref[BaseException]]]:
+    """Return the greenlets of a task that have caught a cancellation, each with that exception."""
+    handlers: list[Any] = getattr(task, "_rapid_handlers", [])
+    with suppress(AttributeError):  # such a task cannot be tapped either, which has its warning
+        task._rapid_handlers = handlers
+    return handlers
 
 
 def run_step(task: asyncio.Task[Any], step: Callable[..., object], *args: Any) -> None:
@@ -24,7 +28,7 @@ def run_step(task: asyncio.Task[Any], step: Callable[..., object], *args: Any) -
     if (settrace := getattr(sys.modules.get("greenlet"), "settrace", None)) is None:
         step(*args)
         return
-    interrupted = None
+    interrupted, handlers = None, _get_handlers(task)
 
     def trace(event: str, greenlets: Any) -> None:
         """Look at a switch. This runs in its target, and so sees the exception that the target handles."""
@@ -32,9 +36,9 @@ def run_step(task: asyncio.Task[Any], step: Callable[..., object], *args: Any) -
         if event in ("switch", "throw"):
             (origin, target), error = greenlets, sys.exception()
             if origin is interrupted and isinstance(error, asyncio.CancelledError):
-                _handlers.setdefault(task, []).append((ref(origin), ref(error)))
-            elif error is None and (found := _handlers.get(task)):  # it may have kept the exception
-                found[:] = [one for one in found if one[0]() not in (target, None)]
+                handlers.append((ref(origin), ref(error)))
+            elif error is None:  # it may have kept the exception
+                handlers[:] = [one for one in handlers if one[0]() not in (target, None)]
             interrupted = target if event == "throw" else None
         if previous is not None:
             previous(event, greenlets)
@@ -50,4 +54,4 @@ def run_step(task: asyncio.Task[Any], step: Callable[..., object], *args: Any) -
 def is_cleaning_up(task: asyncio.Task[Any]) -> bool:
     """Return whether a suspended greenlet of a task handles a cancellation."""
     # a greenlet is true until it has finished
-    return any(greenlet() and error() is not None for greenlet, error in _handlers.get(task, ()))
+    return any(greenlet() and error() is not None for greenlet, error in _get_handlers(task))

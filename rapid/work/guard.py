@@ -349,7 +349,8 @@ class Guard:
 
     def _spare(self, watch: Watch) -> None:
         """Stop waiting for a task that has swallowed a cancellation, and need not end with the work."""
-        if not (watch.is_cancelled or self.is_over) and self._work.pop(watch.task, None):
+        if watch.task in self._work and not (watch.is_cancelled or self.is_over):
+            del self._work[watch.task]
             steps.untap(watch.task, self)
             self._get_leftovers().let_go(watch.task)
             self._owner.report_survivor(watch.task, watch.created_at, self._owner.margin)

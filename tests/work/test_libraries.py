@@ -10,6 +10,7 @@ import uvloop
 
 import rapid
 import rapid.testing
+from tests.declarative.conftest import postgres_server  # noqa: F401 - a fixture
 from tests.support.waiting import until, wait_until
 
 from .counters import forever
@@ -88,7 +89,7 @@ async def end_the_work(network, member, block, lease, fault):
 
 
 async def disturb(kind, body, has_begun, fault, check, **options):
-    """Run ``body`` until it has begun, end its work, and return the result of ``check(member)``."""
+    """Run ``body`` until it has begun, end its work, and then await ``check(member)``."""
     leases = []
 
     async def run():
@@ -177,3 +178,39 @@ def test_the_jobs_of_a_scheduler_that_nobody_stops_are_cancelled_or_counted(kind
         assert cancel_tasks or member.stats["exclusive_stray_tasks"] >= strays + 5
 
     run(disturb(kind, body, lambda: runs, fault, check, cancel_tasks=cancel_tasks))
+
+
+@pytest.mark.postgres
+@pytest.mark.parametrize(("run", "cancel_tasks"), [(asyncio.run, False), (uvloop.run, True)])
+@pytest.mark.parametrize("fault", ["hand-off", "pause"])
+@pytest.mark.parametrize("driver", ["asyncpg", "psycopg"])
+def test_a_jobs_finally_completes_after_an_interrupted_query_of_postgresql(
+    driver, fault, run, cancel_tasks, request
+):
+    from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+
+    folder = request.getfixturevalue("postgres_server")
+    engine = create_async_engine(f"postgresql+{driver}://rapid@/postgres?host={folder}")
+    began, ended, closed = [], asyncio.Event(), []
+
+    async def body():
+        try:
+            async with async_sessionmaker(engine).begin() as session:
+                began.append(await session.scalar(sqlalchemy.text("SELECT 1")))
+                await session.execute(sqlalchemy.text("SELECT pg_sleep(1000)"))
+        finally:
+            try:
+                await asyncio.sleep(0)
+                closed.append(engine.pool.checkedout())
+            finally:
+                ended.set()
+
+    async def check(member):
+        await ended.wait()
+        async with engine.connect() as connection:
+            assert await connection.scalar(sqlalchemy.text("SELECT 1")) == 1
+        await engine.dispose()
+        assert not member.stats["exclusive_stray_tasks"]
+
+    run(disturb(as_singleton, body, lambda: began, fault, check, cancel_tasks=cancel_tasks))
+    assert closed == [0]
