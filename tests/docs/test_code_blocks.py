@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.requirements import require
+
 from . import contexts
 from .blocks import PAGES, ROOT, Block, python
 from .page_runner import ENGINES, PageRunner
@@ -41,6 +43,8 @@ def databases(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 async def test_the_code_blocks_of_a_page_run(
     page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    if page.name == "placement.md":
+        require("ortools")
     bench = PageRunner(page, tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "path", [*sys.path, str(ENGINES)])

@@ -17,6 +17,7 @@ import rapid
 from rapid import cli, counters
 from rapid.agent import agent_config
 from rapid.integrations import fastapi, prometheus
+from tests.support.requirements import require
 
 from .surface import declared, python, running
 
@@ -51,6 +52,7 @@ def broken_signatures():
 
 
 def test_no_python_name_or_import_path_is_lost():
+    require("ortools")
     assert python.missing_names(sorted(recorded("python"))) == []
 
 
