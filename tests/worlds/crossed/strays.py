@@ -16,7 +16,6 @@ class Scheduler:
 
     def __init__(self, oracle, turn, *, cancel_tasks):
         self._oracle, self._turn, self._cancel_tasks = oracle, turn, cancel_tasks
-        self._stats = lambda: turn.worker.cluster.stats
         self._loop, self._left = asyncio.get_running_loop(), LATE_RUNS
         self._next = self._loop.call_later(PERIOD, self._wake_up)
 
@@ -32,13 +31,18 @@ class Scheduler:
             self._oracle.counts["late jobs"] += 1
         if self._left:
             self._next = self._loop.call_later(PERIOD, self._wake_up)
-        self._loop.create_task(self._run(self._stats().get("exclusive_stray_tasks", 0)))
+        self._loop.create_task(self._run(self._count_strays()))
 
     async def _run(self, strays):
         if self._cancel_tasks:
             self._oracle.step(self._turn)
-        elif self._oracle.is_over(self._turn) and self._stats().get("exclusive_stray_tasks", 0) == strays:
-            self._oracle.violate("strays are counted", f"a job of {self._turn.item} on {self._turn.worker}")
+        elif self._oracle.is_over(self._turn):
+            await asyncio.sleep(0.001)  # the library's thread does the counting
+            if self._count_strays() == strays:
+                self._oracle.violate("strays are counted", f"{self._turn.item} on {self._turn.worker}")
+
+    def _count_strays(self):
+        return self._turn.worker.cluster.stats.get("exclusive_stray_tasks", 0)
 
 
 class Helper:
