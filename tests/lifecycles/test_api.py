@@ -1,6 +1,7 @@
 """What a witness does with the details of Kubernetes: scenarios, and planted bugs that they must catch."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -93,6 +94,20 @@ async def a_lost_release_stops_before_the_next_one_begins(network):
     service.pods.remove(old)
     await asyncio.sleep(10)
     await service.settle(30)
+
+
+async def a_release_that_has_only_lapsed_is_still_waited_for(network):
+    service = await start(network, 1)
+    (old,), new = list(service.pods), service.release("2")
+    find_siblings = service.find_siblings
+    service.find_siblings = lambda pod: [one._replace(is_older=pod is old) for one in find_siblings(pod)]
+    await asyncio.sleep(15)
+    old.is_cut_off = True
+    await asyncio.sleep(35)
+    old.is_cut_off = False
+    await asyncio.sleep(10)
+    assert set(service.find_workers().values()) == {old}
+    assert new.cluster.status.work_blocked
 
 
 async def the_older_of_two_new_releases_works(network):
@@ -191,6 +206,13 @@ def forget_rivals_at_once(patch):
     patch.setattr(Siblings, "on_search", lambda self, *rest: (self._rivals.clear(), on_search(self, *rest)))
 
 
+def forget_clearances(patch):
+    is_rival = Siblings._is_rival
+    patch.setattr(
+        Siblings, "_is_rival", lambda self, one, ack: is_rival(self, replace(one, is_rival=None), ack)
+    )
+
+
 def rank_siblings(patch):
     on_ack = Siblings.on_ack
     patch.setattr(Siblings, "on_ack", lambda self, *rest: on_ack(self, *rest) and False)
@@ -214,6 +236,7 @@ PLANTED = [
     (a_release_with_its_own_selector_waits_for_the_old_one, rank_siblings, "merged"),
     (an_old_release_that_does_not_answer_is_waited_for, ignore_siblings, "both work"),
     (a_lost_release_stops_before_the_next_one_begins, forget_rivals_at_once, "both work"),
+    (a_release_that_has_only_lapsed_is_still_waited_for, forget_clearances, "both work"),
     (a_pod_that_was_dropped_during_its_outage_asks_before_it_works, ignore_revisions, "both work"),
     (a_crashed_member_beside_a_sidecar_is_not_waited_for, trust_any_refusal, "a refusal alone"),
 ]

@@ -84,7 +84,7 @@ class Siblings:
         if (address := self._asked.get(ack.sequence)) is None:
             return False
         if (record := self._records.get(address)) is not None:
-            record.is_rival = self._is_rival(record.sibling, ack)
+            record.is_rival = self._is_rival(record, ack)
             if record.is_rival:
                 self._rivals[address] = now + at_least(self._wait)
         return True
@@ -110,12 +110,14 @@ class Siblings:
         unknown = (one for one in self._records.values() if one.is_rival is None)
         return now < self._valid_until and all(self._is_silent(one, now) for one in unknown)
 
-    def _is_rival(self, sibling: Sibling, ack: ProbeAck) -> bool:
+    def _is_rival(self, record: _Record, ack: ProbeAck) -> bool:
         mine, name = self._context.configuration, self._context.outbox.cluster_name
+        sibling = record.sibling
         is_same_service = ack.cluster_name == name and bool(name or sibling.has_same_owner)
         is_elsewhere = bool(ack.size) and (mine is None or ack.cluster_id != mine.cluster_id)
-        # of two clusters that both wait, the one with the oldest replica goes first
-        return is_same_service and is_elsewhere and (ack.cleared or sibling.is_older)
+        # Of two clusters that both wait, the one with the oldest replica goes first. But one that has worked
+        # may have only lapsed, and resume without a census.
+        return is_same_service and is_elsewhere and bool(ack.cleared or record.is_rival or sibling.is_older)
 
     def _is_silent(self, record: _Record, now: float) -> bool:
         return record.is_rival is None and now > record.first_asked + tolerated_delay(self._context.settings)
