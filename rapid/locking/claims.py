@@ -177,7 +177,7 @@ class Claims:
                 if not (held.valid or self._client.closed):
                     self.report_overrun(claim)
         if held.stop.is_set():  # before the body, or the body has ignored it
-            cause = self.end or "this member's lease was not renewed"
+            cause = self.end or f"this member's lease was not renewed; {self._client.explain_lapse()}"
             raise LeaseLost(f"the lock {claim.name!r} is lost: {cause}")
 
     def report_overrun(self, claim: Claim) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from logging import WARNING
 
 from rapid.callables import checked_plain
@@ -26,6 +27,12 @@ def contained(
         return ContainedDetector(make, default, failed)
 
     return made
+
+
+@cache
+def _warn_of_none(name: str) -> None:
+    remedy = "return True or False; None counts as False, so failed members may never be removed"
+    log.report(WARNING, "the failure detector's verdict is None", failure_detector=name, remedy=remedy)
 
 
 class ContainedDetector:
@@ -62,6 +69,8 @@ class ContainedDetector:
             verdict = checked_plain("failure_detector", "faulty", self._failure_detector.faulty)
             if callable(verdict):
                 raise TypeError(f"faulty is {verdict!r}; expected True or False")
+            if verdict is None:  # some detectors mean False by it, so it cannot be refused
+                _warn_of_none(type(self._failure_detector).__qualname__)
             self.faulty = bool(verdict)
 
     def _replace(self, error: BaseException) -> None:

@@ -267,3 +267,18 @@ async def test_a_subscription_that_was_ended_takes_no_more_and_is_not_kept() -> 
         assert len(seen) == 1
         assert isinstance(seen[0], ViewChange)
         assert not list(cluster._feed._readers)
+
+
+def test_a_verdict_without_return_gets_one_warning() -> None:
+    class Forgetful:
+        def record(self, answered, now): ...
+
+        @property
+        def faulty(self): ...
+
+    detector = ContainedDetector(Forgetful, WindowedDetector, lambda: True)
+    with capture_logs() as logs:
+        for now in range(3):
+            detector.record(False, now)
+    assert [entry["event"] for entry in logs] == ["the failure detector's verdict is None"]
+    assert detector.faulty is False
