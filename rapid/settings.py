@@ -178,7 +178,8 @@ class Settings:
     """Seconds for which this member stays in the view while one call holds its GIL, as the loading of a model
     may. Its observers then ask gRPC's core, which answers without the GIL, so a frozen or unreachable process
     is removed as soon as ever. The member's lease still ends, and its exclusive work waits for it. An
-    observer with a longer value grants that one."""
+    observer with a longer value grants that one. Joins wait for a busy member too, so this time is added to
+    ``join_timeout``."""
     share_gil: bool = True
     """Whether the library may shorten the interpreter's switch interval while the application starves its
     thread of the GIL. It never changes an interval that the application has set. False on one member applies

@@ -53,8 +53,12 @@ class NodeOptions:
 
     @property
     def first_join_timeout(self) -> float:
-        """The seconds for the first join. A witness doubles the default, which a name cache can use up."""
+        """The seconds for the first join. A witness doubles the default, which a name cache can use up.
+
+        A busy observer delays the join for up to its ``busy_timeout``, for which this process takes its own.
+        """
         timeout, may_cache = self.settings.join_timeout, self.witness_wait and not self.witness_is_current
         # By identity, so that 30 keeps its meaning when the application gives it. A flag would not survive
         # dataclasses.replace(), and serializers refuse a subclass of float.
-        return 2 * timeout if may_cache and timeout is Settings.lan().join_timeout else timeout
+        is_doubled = may_cache and timeout is Settings.lan().join_timeout
+        return (2 * timeout if is_doubled else timeout) + self.settings.busy_timeout

@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 
 from rapid.overlay.member import Endpoint
-from rapid.settings import Settings
 from rapid.views.status import MemberState, MemberStatus
 
 NAMED = 5
@@ -74,13 +73,9 @@ def explain_pause(seconds: float) -> str:
     )
 
 
-def explain_gil_wait(how_long: str, obstacle: str | None, settings: Settings) -> str:
-    """Describe the library's wait for the GIL, with the remedy. ``obstacle`` is one that comes first."""
-    verb = "raise" if settings.busy_timeout else "set"
-    remedy = (
-        f"move long calls to another process, or {verb} busy_timeout to stay a member and raise lease to keep"
-        " exclusive work"
-    )
+def explain_gil_wait(how_long: str, obstacle: str | None, settings: str) -> str:
+    """Describe the library's wait for the GIL, with its remedies: an ``obstacle``, and other ``settings``."""
+    remedy = f"move long calls to another process, or {settings}"
     remedies = f"{obstacle}; otherwise {remedy}" if obstacle else remedy
     return f"the interpreter was busy: the library waited for the GIL for {how_long}; {remedies}"
 

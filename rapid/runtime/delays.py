@@ -115,7 +115,9 @@ class Delays:
     def _explain(self, stall: Stall) -> str:
         if not stall.is_gil:
             return causes.explain_pause(stall.seconds)
-        return causes.explain_gil_wait(f"{stall.seconds:.1f} s", self._find_obstacle(), self._settings)
+        return causes.explain_gil_wait(
+            f"{stall.seconds:.1f} s", self._find_obstacle(), self._advise(stall.seconds)
+        )
 
     def explain_crowding(self, within: float, at_least: float) -> str | None:
         """Name the sum of the long waits for the GIL in the last ``within`` seconds, if it is that large."""
@@ -124,7 +126,14 @@ class Delays:
         if sum(waits) < at_least:
             return None
         summary = f"{sum(waits):.1f} s in all, and up to {max(waits):.1f} s at a time"
-        return causes.explain_gil_wait(summary, self._find_obstacle(), self._settings)
+        return causes.explain_gil_wait(summary, self._find_obstacle(), self._advise(sum(waits)))
+
+    def _advise(self, seconds: float) -> str:
+        """Return the settings with which such a wait would do no harm."""
+        allowance, lease = self._settings.busy_timeout, "raise lease to keep exclusive work"
+        if seconds < allowance:
+            return lease
+        return f"{'raise' if allowance else 'set'} busy_timeout to stay a member and {lease}"
 
     def _find_obstacle(self) -> str | None:
         """Return why the library leaves the switch interval alone, if it does."""
@@ -143,8 +152,9 @@ class Delays:
             gil.read(monotonic())
         else:
             gil.step_aside()
-        since = max(monotonic() - within, self._began_at)
-        return [stall for stall in gil.meter.stalls.copy() if stall.ended_at > since]
+        since, stalls = monotonic() - within, gil.meter.stalls.copy()
+        # the import of gRPC on a loaded machine looks like a pause, and ends when the member begins
+        return [one for one in stalls if one.ended_at > max(since, self._began_at + one.seconds / 2)]
 
     def guard_renewals(self, lease: LeaseClient) -> None:
         """Have the calling event loop step aside for the library's thread whenever a renewal is overdue.

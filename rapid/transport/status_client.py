@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from enum import StrEnum
 from functools import partial
+from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from rapid.grpc_import import grpc
@@ -13,6 +14,7 @@ from rapid.transport.grpc_options import call_channel_options
 from rapid.transport.handshake import is_tls_mismatch
 from rapid.transport.outbound_stream import await_greeting, explain, resolve
 from rapid.transport.reachability import simplify
+from rapid.transport.resolver import is_address
 from rapid.transport.status_service import STATUS_METHOD, WITH_MEMBERS
 from rapid.transport.streams import ENDED
 
@@ -64,6 +66,9 @@ async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, wi
                 try:
                     return await _ask(channel, seconds, with_members, explain_handshake)
                 except NoStatus as problem:
+                    if problem.failure is Failure.REFUSED and _is_mapped_to_loopback(peer.host, addresses):
+                        hint = f"{peer.host} resolves to {addresses[0]} here, so try the host's IP address"
+                        raise NoStatus(Failure.REFUSED, f"{problem}; {hint}") from None
                     if problem.failure is not Failure.BUSY:
                         raise
                     last = problem
@@ -78,6 +83,12 @@ async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, wi
         raise last from None
     except (OSError, UnicodeError) as error:
         raise NoStatus(Failure.SILENT, str(error)) from None
+
+
+def _is_mapped_to_loopback(host: str, addresses: Sequence[str]) -> bool:
+    """Return whether a name leads to loopback, as a host's own one does on Debian and Ubuntu."""
+    is_name = not is_address(host) and host.lower() != "localhost"
+    return is_name and all(ip_address(address).is_loopback for address in addresses)
 
 
 def _has_connected(channel: grpc.aio.Channel) -> bool:

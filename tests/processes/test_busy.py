@@ -139,3 +139,13 @@ async def test_a_suspension_is_not_blamed_on_the_gil(tmp_path):
         assert "it was suspended" in await stage.said("interrupted:")
         await stage.said("working", times=2)
         assert (await stage.find())["suspension"]["suspects"] == [stage.address]
+
+
+async def test_a_joiner_outwaits_a_busy_observer(tmp_path):
+    async with staged(tmp_path, observers=FOREVER, secret=SECRET) as stage:
+        stage.hold(5)
+        await until(lambda: stage.count("busy_subjects"))
+        settings = Settings.local(**TIMING | {"join_timeout": 0.5, "busy_timeout": 60})
+        seeds, tls = [stage.observers[0].endpoint], rapid.TLS.from_secret(SECRET)
+        async with Cluster("127.0.0.1:0", seeds=seeds, settings=settings, tls=tls) as joiner:
+            assert joiner.view.size == 4

@@ -21,7 +21,8 @@ _FAILURE_REMEDIES = {
         "No process listens there, or a firewall rejects this command. Start it again, or check the address."
     ),
     Failure.SILENT: (
-        "The host is down, the process is suspended or overloaded, or the network loses the request."
+        "The host is down, the process is suspended or overloaded, or the network loses the request. With"
+        " TLS, a call that holds the GIL looks the same."
     ),
     Failure.TLS: (
         "Give this command the members' secret or certificates; during a rotation, both secrets. If they use"
@@ -31,7 +32,7 @@ _FAILURE_REMEDIES = {
     Failure.BUSY: "Another client requests this member's status more than ten times a second. Try again.",
     Failure.INVALID: "Give the address that the member listens on, not that of an HTTP port.",
 }
-_BUSY_REMEDY = "A call holds the GIL there. Move it to another process, or give the member a busy_timeout."
+_BUSY_REMEDY = "A call holds the GIL there. Wait for it, or move it to another process; see busy_timeout."
 _SAME_TLS = (
     "Restart the misconfigured members with the same secret or certificates as the others. During a"
     " rotation, finish each step on all members. Meanwhile each side may run the same exclusive work."
@@ -91,11 +92,15 @@ def find_tls_problems(facts: Facts) -> Iterator[Finding]:
 
 
 def find_silent_addresses(facts: Facts) -> Iterator[Finding]:
-    groups: dict[tuple[Failure | None, str | None], list[Answer]] = defaultdict(list)
+    groups: dict[tuple[Failure | None, str], list[Answer]] = defaultdict(list)
+    busy = {row["endpoint"] for report in facts.reports for row in report["busy_peers"]}
     for address, answer in facts.failed.items():
         has_departed = address in facts.departed and not answer.is_member and _may_have_ended(answer)
         if address not in facts.by_endpoint and not has_departed:  # the first is a wrong address
-            groups[answer.failure, answer.error].append(answer)
+            error = answer.error or ""
+            if address in busy and answer.failure is Failure.SILENT and not error.endswith(RUNS):
+                error += RUNS  # with TLS, only its observers can tell
+            groups[answer.failure, error].append(answer)
     for (failure, error), answers in groups.items():
         addresses = [answer.address for answer in answers]
         if failure is Failure.OLDER:
@@ -104,7 +109,7 @@ def find_silent_addresses(facts: Facts) -> Iterator[Finding]:
         elif failure is not None:
             is_odd_one = failure is Failure.TLS and facts.reports
             remedy = _OTHER_TLS_REMEDY if is_odd_one else _FAILURE_REMEDIES[failure]
-            if error is not None and error.endswith(RUNS):
+            if error.endswith(RUNS):
                 remedy = _BUSY_REMEDY
             may_pass = (
                 bool(facts.reports) and failure is not Failure.TLS and all(a.is_member for a in answers)
@@ -177,7 +182,7 @@ def find_refused_joiners(facts: Facts) -> Iterator[Finding]:
             text += f" It connects from {source}, but advertises {joiner}."
             remedy = (
                 "Set its `advertise` to an address at which members reach it, or check the firewall and the"
-                " MTU on the way to it."
+                " MTU on the way to it. It must also listen there: a host's own name may resolve to loopback."
             )
         else:
             remedy = (

@@ -21,6 +21,8 @@ STALL = 0.05
 STALLS_KEPT = 512
 TIMER_SLACK = 0.0001
 """Seconds by which the kernel prolongs each timed wait."""
+SLOWEST_WAKEUP = 5
+"""The factor by which a loaded machine may prolong each timed wait. A longer delay is no wait for the GIL."""
 STRAY_WAKEUPS = 5
 """The wake-ups in one reading that may have other causes, such as a mutex."""
 
@@ -61,15 +63,15 @@ class Meter:
         before, usage = self._usage, resource.getrusage(resource.RUSAGE_THREAD)
         wakeups, elapsed = usage.ru_nvcsw - before.ru_nvcsw - (may_have_slept > 0), now - self._read_at
         self._usage, self._read_at = usage, now
-        wait = NO_WAIT
+        wait, late = NO_WAIT, elapsed - may_have_slept
         if wakeups > 0:
-            span = max(0.0, elapsed - slept)
-            seconds = min(span, wakeups * (sys.getswitchinterval() + slack + TIMER_SLACK))
+            span, timed = max(0.0, elapsed - slept), wakeups * (sys.getswitchinterval() + slack + TIMER_SLACK)
+            seconds = max(min(span, timed), min(late, SLOWEST_WAKEUP * timed))
             wait = Wait(seconds, span / max(1, wakeups - STRAY_WAKEUPS))
             self.waited += wait.seconds
             if wait.seconds >= STALL:
                 self.stalls.append(Stall(now, wait.seconds, is_gil=True))
-        if (late := elapsed - may_have_slept - wait.seconds) >= STALL:
+        if (late := late - wait.seconds) >= STALL:
             worked = usage.ru_utime + usage.ru_stime - before.ru_utime - before.ru_stime
             if late - worked >= STALL:
                 self.stalls.append(Stall(now, late - worked, is_gil=False))

@@ -1,0 +1,37 @@
+"""The meter tells a wait for the GIL from a pause by the thread's wake-ups."""
+
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+pytestmark = pytest.mark.linux
+
+
+def read(monkeypatch, *, late, wakeups, worked=0.0):
+    """Return the stalls of a timer of one second that fires so late, as (seconds, is_gil)."""
+    from rapid.runtime.gil import meter  # it needs Linux
+
+    usage = SimpleNamespace(ru_nvcsw=0, ru_utime=0.0, ru_stime=0.0)
+    monkeypatch.setattr(meter, "monotonic", lambda: 0.0)
+    monkeypatch.setattr(
+        meter, "resource", SimpleNamespace(RUSAGE_THREAD=1, RUSAGE_SELF=0, getrusage=lambda _: usage)
+    )
+    monkeypatch.setattr(sys, "getswitchinterval", lambda: 0.005)
+    found = meter.Meter()
+    usage = SimpleNamespace(ru_nvcsw=1 + wakeups, ru_utime=worked, ru_stime=0.0)
+    found.read(1.0 + late, 0.0, 1.0, 1.0)
+    return [(round(stall.seconds), stall.is_gil) for stall in found.stalls]
+
+
+@pytest.mark.parametrize("wakeups", [3900, 1500], ids=["quiet machine", "loaded machine"])
+def test_a_long_call_is_one_wait(monkeypatch, wakeups):
+    assert read(monkeypatch, late=20, wakeups=wakeups) == [(20, True)]
+
+
+def test_a_suspension_has_no_wake_ups(monkeypatch):
+    assert read(monkeypatch, late=20, wakeups=1) == [(20, False)]
+
+
+def test_own_work_is_no_stall(monkeypatch):
+    assert read(monkeypatch, late=2, wakeups=0, worked=2.0) == []
