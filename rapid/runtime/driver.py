@@ -33,13 +33,13 @@ from rapid.protocol.outputs import (
 from rapid.protocol.recovery.witness import Details
 from rapid.runtime.advertise import AUTO, detect_address
 from rapid.runtime.core import Core
-from rapid.runtime.delays import Delays
 from rapid.runtime.inbox import Inbox, Received
 from rapid.runtime.options import Options
 from rapid.runtime.own_host import Listener
 from rapid.runtime.seeds import Directory, Discovery, lookup_timeout
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.environment import Environment, environment
+from rapid.runtime.stall_watch import StallWatch
 from rapid.runtime.witness import WitnessedDiscovery, Witnessing
 from rapid.transport.transport import Transport
 
@@ -129,7 +129,7 @@ class Driver:
         """The clocks and the randomness of the process that the member belongs to."""
         self._loop_thread = self.environment.library_loop()
         self._loop = self._loop_thread.enter(self._lost)
-        self.delays = Delays(options.settings, self._loop, self.environment.clock)
+        self.stalls = StallWatch(options.settings, self._loop, self.environment.clock)
 
     def start(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
         """Start, exactly once. The result is the endpoint that other members use for this node.
@@ -221,7 +221,7 @@ class Driver:
         """Return a copy of the counters of the node and the transport. Thread-safe."""
         core = self._core
         # copying a dict is atomic under the interpreter's lock, adding two is not
-        own = Counter(dict(self._counts)) + self.delays.counts()
+        own = Counter(dict(self._counts)) + self.stalls.counts()
         return own + Counter(dict(core.stats) if core is not None else {})
 
     def count(self, what: str, times: int = 1) -> int:
@@ -269,7 +269,7 @@ class Driver:
     def _end(self) -> None:
         if self._finished.done():
             return
-        self.delays.stop()
+        self.stalls.stop()
         try:
             if self._proofs is not None:
                 self._proofs.close(works_on=self._uses_lease and not self.environment.is_dead)

@@ -150,7 +150,7 @@ def _list_details(check: Watchdog) -> dict[str, list[Any]]:
         ],
         "stalls": [
             {"age": round(age, 1), "gil": is_gil, "reason": reason}
-            for age, is_gil, reason in check.driver.delays.list_notable(RECENT)
+            for age, is_gil, reason in check.driver.stalls.list_notable(RECENT)
         ],
         "busy_peers": [
             {"endpoint": str(peer), "seconds": round(seconds, 1)}

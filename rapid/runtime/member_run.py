@@ -133,7 +133,7 @@ class MemberRun:
         self.lease.has_stopped_work = self._driver.has_stopped_work
         self._watchdog = Watchdog(feed, options, self._driver, self.lease, self._lifecycle)
         self.lease.explain_lapse = self._watchdog.explain_lapse
-        self.lease.guard_renewals = self._driver.delays.guard_renewals
+        self.lease.guard_renewals = self._driver.stalls.guard_renewals
         self._calls: Calls | None = None
         self._calls_lock = threading.Lock()
         self._relays = False

@@ -23,11 +23,11 @@ from rapid.protocol.outputs import (
 )
 from rapid.protocol.recovery.listing import wait_for_lag
 from rapid.runtime import causes
-from rapid.runtime.delays import PAUSE
 from rapid.runtime.journal import REMOVALS
 from rapid.runtime.seeds import PROVIDER
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.survey import find_grantor, lock_blocks
+from rapid.runtime.stall_watch import PAUSE
 from rapid.runtime.witness import find_risk
 from rapid.views.removals import main_reason
 from rapid.views.status import MemberState
@@ -110,7 +110,7 @@ class Watchdog:
         self.node = node
         self._has_resumed = self.driver.restored is not None
         self.started_at = clock()
-        self.driver.delays.check()
+        self.driver.stalls.check()
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
         self._check_tls()
         if (risk := find_risk(self.options.seeds)) is not None:
@@ -190,8 +190,8 @@ class Watchdog:
 
     def _tick(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
-        self.driver.delays.check()
-        self.driver.delays.warn_if_busy(self.driver.transport.me)
+        self.driver.stalls.check()
+        self.driver.stalls.warn_if_busy(self.driver.transport.me)
         self.check_peers()
         self._compare_health_checks()
         self._check_lag()
@@ -334,7 +334,7 @@ class Watchdog:
             failures = [error for error in self.driver.seed_errors() if error.startswith(PROVIDER)]
             return "; ".join([f"no exclusive work runs here, because {obstacle}", *failures])
         self._was_cleared = True
-        since = max(self._could_work_since, self.driver.delays.pause.ended_at)
+        since = max(self._could_work_since, self.driver.stalls.pause.ended_at)
         limit = BLOCKED_AFTER * self.lease.durations.longest
         if now - max(since, self._renewed_at) > limit:
             return (
@@ -366,15 +366,15 @@ class Watchdog:
         return causes.explain_lost_quorum(failed, len(voters))
 
     def _explain_eviction(self) -> str:
-        delays, kept, pause = self.driver.delays, PAUSE_KEPT * self._interval, PAUSE * self._interval
+        stalls, kept, pause = self.driver.stalls, PAUSE_KEPT * self._interval, PAUSE * self._interval
         verdict = main_reason(self.feed.journal.reports_about(self._node_id)) if self._node_id else None
         seen, earlier = self._last_outages  # the news of an eviction comes when the network works again
         outages = (earlier if clock() - seen < kept else {}) | self._find_outages()
         view = self.feed.view
         failed = {at: outage.reason for at, outage in outages.items() if view is not None and at in view}
-        crowding = delays.explain_crowding(kept, pause)
+        crowding = stalls.explain_crowding(kept, pause)
         return (
-            delays.explain_stall(kept, pause)
+            stalls.explain_stall(kept, pause)
             or (crowding if verdict == "starved" else None)
             or causes.explain_verdict(verdict)
             or causes.explain_outage(failed)
@@ -384,12 +384,12 @@ class Watchdog:
 
     def explain_lapse(self) -> str:
         """Return the likely reason why the lease was not renewed in time. Thread-safe."""
-        delays, lease = self.driver.delays, self.lease.durations.held
+        stalls, lease = self.driver.stalls, self.lease.durations.held
         seen, outages = self._last_outages
         failed = {at: outage.reason for at, outage in outages.items() if clock() - seen < lease}
         return (
-            delays.explain_stall(2 * lease, lease / 2)
+            stalls.explain_stall(2 * lease, lease / 2)
             or causes.explain_outage(failed)
-            or delays.explain_crowding(lease, lease / 4)
+            or stalls.explain_crowding(lease, lease / 4)
             or causes.NO_MAJORITY
         )

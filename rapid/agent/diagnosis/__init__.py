@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from rapid.agent.diagnosis import connections, delays, membership, work
+from rapid.agent.diagnosis import connections, membership, stalls, work
 from rapid.agent.diagnosis.facts import Facts, Finding
 from rapid.agent.diagnosis.work import title
 from rapid.agent.inquiry import Answer, inquire
@@ -74,8 +74,8 @@ def _find(facts: Facts, stuck_after: float) -> list[Finding]:
         *connections.find_tls_problems(facts),
         *membership.find_clusters(facts),
         *membership.find_lost_quorums(facts),
-        *delays.find_busy_members(facts),
-        *delays.find_stalls(facts),
+        *stalls.find_busy_members(facts),
+        *stalls.find_stalls(facts),
         *connections.find_silent_addresses(facts),
         *connections.find_broken_links(facts),
         *membership.find_failures(facts),

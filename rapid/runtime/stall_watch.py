@@ -32,7 +32,7 @@ WARN_EVERY = 60.0
 """The fewest seconds between two warnings of a busy interpreter."""
 
 
-class Delays:
+class StallWatch:
     """Tells why this process was late. Any thread may ask for the counts and the explanations.
 
     ``loop`` is the library's. Only a :class:`GilLoop` measures the waits for the GIL.
