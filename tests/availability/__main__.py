@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import hashlib
+import inspect
 import io
 import json
 import os
@@ -17,16 +18,19 @@ from pathlib import Path
 from statistics import median
 
 from rapid.deprecated.moved import MODULES
-from tests.availability.membership import WAIT
+from tests.availability import work
 from tests.availability.tell import STORIES
 from tests.compat.releases import COMMITS
 
 ROOT = Path(__file__).parents[2]
+BUILD = ROOT / "build/availability"
 HERE = "main"
+TOLERANCE = 1.15
 LEGEND = f"""
-A time is the median for which a faulty member stayed, with the median of the views until then; "stays" is
-over {WAIT:g} s. Counts are sums over {{seeds}} seeds, and left out where they are 0: healthy members that
-were removed, lost leases of healthy owners, and runs that did not heal unaided."""
+A time is the median for which a faulty member stayed, with the longest in parentheses and the median of the
+views until then; "stays" is over a minute. Counts are sums over {{seeds}} seeds, and left out where they are
+0: healthy members that were removed, lost leases of healthy owners, and runs that did not heal unaided.
+"!" marks more than {TOLERANCE} times the best release's time, or more healthy members removed."""
 
 
 def export(version):
@@ -34,7 +38,7 @@ def export(version):
 
     A release with virtual time gets today's test kit, so that all columns have one model of the network.
     """
-    folder = ROOT / "build/availability" / version
+    folder = BUILD / version
     shutil.rmtree(folder / "rapid", ignore_errors=True)
     command = ["git", "archive", COMMITS[version], "rapid"]
     archive = subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
@@ -56,24 +60,44 @@ def use_former_paths(folder):
         file.write_text(text)
 
 
-def run(folder, names, seeds):
-    command = [sys.executable, "-P", "-m", "tests.availability.tell", str(seeds), *names]
+def run(folder, first_seeds, seeds):
+    """Run each story from its first seed up to ``seeds``, with the library in this folder."""
+    command = [sys.executable, "-P", "-m", "tests.availability.tell", str(seeds)]
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, (folder, ROOT)))}
-    printed = subprocess.run(command, env=environment, check=True, stdout=subprocess.PIPE).stdout
-    return dict(zip(names, map(json.loads, printed.splitlines()), strict=True))
+    asked = json.dumps(first_seeds).encode()
+    printed = subprocess.run(command, input=asked, env=environment, check=True, stdout=subprocess.PIPE).stdout
+    return dict(zip(first_seeds, map(json.loads, printed.splitlines()), strict=True))
+
+
+def find_cache(version, name):
+    """Return the file with a release's runs of a story. Its name changes with the code of the story."""
+    sources = [Path(__file__).with_name("membership.py"), Path(inspect.getfile(STORIES[name].func))]
+    if name in work.STORIES:
+        sources += [ROOT / "tests/worlds/availability.py", *sorted((ROOT / "rapid/testing").rglob("*.py"))]
+    key = hashlib.sha256(b"".join((name.encode(), *map(Path.read_bytes, sources)))).hexdigest()[:16]
+    return BUILD / version / f"{key}.json"
 
 
 def run_release(version, names, seeds):
-    """Return the results of a release. They are kept until the stories or the kit change."""
-    sources = [*Path(__file__).parent.glob("*.py"), *(ROOT / "rapid/testing").rglob("*.py")]
-    sources.append(ROOT / "tests/worlds/availability.py")
-    key = hashlib.sha256(b"".join(map(Path.read_bytes, sorted(sources)))).hexdigest()[:12]
-    folder = export(version)
-    file = folder / f"{key}-{seeds}.json"
-    results = json.loads(file.read_text()) if file.exists() else {}
-    if missing := [name for name in names if name not in results]:
-        file.write_text(json.dumps(results := results | run(folder, missing, seeds)))
-    return results
+    """Return the results of a release, and run only the seeds that no earlier call has run."""
+    files = {name: find_cache(version, name) for name in names}
+    results = {name: json.loads(file.read_text()) if file.exists() else [] for name, file in files.items()}
+    known = {name: len(runs) for name, runs in results.items() if isinstance(runs, list)}
+    if missing := {name: count for name, count in known.items() if count < seeds}:
+        for name, runs in run(export(version), missing, seeds).items():
+            results[name] = runs if isinstance(runs, str) else results[name] + runs
+            files[name].write_text(json.dumps(results[name]))
+    return {name: runs if isinstance(runs, str) else runs[:seeds] for name, runs in results.items()}
+
+
+def is_worse(runs, released):
+    """Return whether these runs are clearly slower than the best release's, or evict more members."""
+    others = [other for other in released if not isinstance(other, str)]
+    if not others:
+        return False
+    stayed, *stays = (median(one.get("stayed", 0) for one in column) for column in (runs, *others))
+    evicted, *evictions = (sum(one.get("evictions", 0) for one in column) for column in (runs, *others))
+    return stayed > TOLERANCE * min(stays) or evicted > min(evictions)
 
 
 def format_cell(runs):
@@ -82,6 +106,8 @@ def format_cell(runs):
     parts = []
     if stays := [one["stayed"] for one in runs if "stayed" in one]:
         parts.append("stays" if median(stays) == inf else f"{median(stays):.1f} s")
+        if len(stays) > 1 and max(stays) < inf:
+            parts[-1] += f" ({max(stays):.1f})"
         if median(stays) < inf and "views" in runs[0]:
             views = median(one["views"] for one in runs)
             parts.append(f"{views:g} view{'s' * (views != 1)}")
@@ -92,16 +118,17 @@ def format_cell(runs):
     for name, text in ("evictions", "healthy removed"), ("interruptions", "interrupted"):
         if count := sum(one.get(name, 0) for one in runs):
             parts.append(f"{count} {text}")
-    if count := sum(not one["healed"] for one in runs):
+    if count := sum(not one.get("healed", True) for one in runs):
         parts.append(f"{count} not healed")
     return ", ".join(parts) or "no harm"
 
 
 def format_table(names, columns):
-    rows = [
-        ["story", *columns],
-        *([name, *(format_cell(one[name]) for one in columns.values())] for name in names),
-    ]
+    rows = [["story", *columns]]
+    for name in names:
+        *released, here = cells = [column[name] for column in columns.values()]
+        rows.append([name, *map(format_cell, cells)])
+        rows[-1][-1] += " !" * is_worse(here, released)
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     rows.insert(1, ["-" * width for width in widths])
     return "\n".join(f"| {' | '.join(map(str.ljust, row, widths))} |" for row in rows)
@@ -109,7 +136,9 @@ def format_table(names, columns):
 
 def main(arguments=None):
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", default="", metavar="PATTERN", help="the stories whose names match")
+    parser.add_argument(
+        "--only", default="", metavar="PATTERN", help="the stories whose names match, such as 'spike/(3|5)$'"
+    )
     parser.add_argument("--seeds", type=int, default=5, help="runs of each story")
     parser.add_argument(
         "--releases", nargs="*", choices=COMMITS, default=list(COMMITS)[-2:], help="by default the last two"
@@ -120,7 +149,7 @@ def main(arguments=None):
     if not (names := [name for name in STORIES if re.search(options.only, name)]):
         parser.error(f"no story matches {options.only!r}; they are:\n" + "\n".join(STORIES))
     columns = {version: run_release(version, names, options.seeds) for version in options.releases}
-    columns[HERE] = run(ROOT, names, options.seeds)
+    columns[HERE] = run(ROOT, dict.fromkeys(names, 0), options.seeds)
     print(format_table(names, columns), LEGEND.format(seeds=options.seeds), sep="\n")
     for version, results in columns.items():
         for reason in sorted({results[name] for name in names if isinstance(results[name], str)}):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from functools import partial
 from math import inf
+from random import Random
 
 from rapid.simulation import ANY, Flap, Link, Uniform, World
 
@@ -31,11 +32,16 @@ def spike(world):
     world.run(10.0)
 
 
-def lose(fraction, world, *, tcp):
-    if tcp and "tcp" not in inspect.signature(Link).parameters:
+def require_tcp():
+    if "tcp" not in inspect.signature(Link).parameters:
         raise Unsupported("its simulator has no TCP loss")
+
+
+def lose(fraction, world, *, tcp, seconds=30.0):
+    if tcp:
+        require_tcp()
     world.link(ANY, ANY, Link(loss=fraction, **{"tcp": True} if tcp else {}))
-    world.run(30.0)
+    world.run(seconds)
 
 
 # the faults; the victims are the last members
@@ -73,12 +79,24 @@ def cut_one_link(world, victims, others):
     world.black_hole(others[-1], others[-2])
 
 
-def tell(size, faulty, before, strike, seed):
-    world = World(seed=seed, trace_limit=0)
-    members = world.add_members(size)
+def form(size, seed, **options):
+    """Form a cluster at random addresses, since these decide who observes whom."""
+    rng, world = Random(seed), World(seed=seed, trace_limit=0, **options)
+    members = [world.add(f"m{host}:7400") for host in rng.sample(range(1000), size)]
     world.start()
     world.expect_agreement(within=60.0)
-    world.run(10.0)
+    world.run(rng.uniform(6.0, 8.0))
+    return world, members
+
+
+def count_evictions(world, healthy, since):
+    views = [one for member in healthy for process in world.processes_of(member) for one in process.views]
+    later = [view.configuration for view in views if view.at > since]
+    return sum(any(member not in view for view in later) for member in healthy)
+
+
+def tell(size, faulty, before, strike, seed):
+    world, members = form(size, seed)
     others, victims, formed = members[: size - faulty], members[size - faulty :], world.now
     before(world)
     began, version, figures = world.now, world.newest.version, {}
@@ -89,9 +107,7 @@ def tell(size, faulty, before, strike, seed):
         figures = {"stayed": world.now - began if is_removed else inf}
         figures["views"] = world.newest.version - version
     world.run(10.0 if victims else WAIT)
-    views = [one for member in others for process in world.processes_of(member) for one in process.views]
-    later = [view.configuration for view in views if view.at > formed]
-    figures["evictions"] = sum(any(member not in view for view in later) for member in others)
+    figures["evictions"] = count_evictions(world, others, formed)
     world.heal()
     if strike in (kill, power_off):
         world.restart(victims)

@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import logging
 import sys
 
-from tests.availability import membership, work
+from tests.availability import grid, membership, work
 
-STORIES = membership.STORIES | work.STORIES
+STORIES = membership.STORIES | grid.STORIES | work.STORIES
 
 
-def tell(name, seeds):
+def tell(name, seeds, first=0):
     """Return the figures of each seed, or the reason why this library cannot run the story."""
     try:
-        return [STORIES[name](seed) for seed in range(seeds)]
+        return [STORIES[name](seed) for seed in range(first, seeds)]
     except membership.Unsupported as reason:
         return str(reason)
 
 
 if __name__ == "__main__":
     logging.disable()
-    for name in sys.argv[2:]:
-        print(json.dumps(tell(name, int(sys.argv[1]))), flush=True)
+    gc.freeze()
+    gc.set_threshold(100_000)  # nearly all objects of a world live until its end
+    for name, first in json.load(sys.stdin).items():
+        print(json.dumps(tell(name, int(sys.argv[1]), first)), flush=True)

@@ -7,7 +7,9 @@ import asyncio
 import pytest
 
 from rapid.testing import virtual
+from tests.availability import __main__ as table
 from tests.availability.__main__ import main, use_former_paths
+from tests.availability.membership import form
 from tests.availability.tell import tell
 from tests.worlds.availability import measure
 
@@ -64,3 +66,34 @@ def test_the_table_has_the_last_releases(capsys) -> None:
     assert killed.count("1 view") == 4
     assert idle.count("frames/s") == 3
     assert remark == "0.2.0 cannot run some stories: it has no virtual time for real members."
+
+
+def test_each_seed_has_its_own_overlay() -> None:
+    assert len({form(5, seed)[0].newest.endpoints for seed in range(3)}) == 3
+
+
+def test_a_cell_with_leases_counts_the_interrupted_owners() -> None:
+    [quiet], [spike] = tell("killed/quiet/3/leases", 1), tell("killed/spike/3/leases", 1)
+    assert (quiet["interruptions"], spike["interruptions"]) == (0, 2)
+
+
+def test_a_release_runs_each_seed_once(monkeypatch, tmp_path) -> None:
+    asked = []
+
+    def run(folder, first_seeds, seeds):
+        asked.append(first_seeds)
+        return {name: tell(name, seeds, first) for name, first in first_seeds.items()}
+
+    (tmp_path / "0.4.0").mkdir()
+    for name, value in ("BUILD", tmp_path), ("export", str), ("run", run):
+        monkeypatch.setattr(table, name, value)
+    cell = "killed/quiet/3"
+    results = [table.run_release("0.4.0", [cell], seeds)[cell] for seeds in (1, 2, 1)]
+    assert asked == [{cell: 0}, {cell: 1}]
+    assert results == [tell(cell, seeds) for seeds in (1, 2, 1)]
+
+
+@pytest.mark.parametrize(("stayed", "evictions", "is_worse"), [(1.1, 0, False), (1.2, 0, True), (1, 1, True)])
+def test_a_cell_is_compared_with_the_best_release(stayed, evictions, is_worse) -> None:
+    released = [[{"stayed": 1, "evictions": 2}], [{"stayed": 5, "evictions": 0}], "cannot run"]
+    assert table.is_worse([{"stayed": stayed, "evictions": evictions}], released) is is_worse
