@@ -4,6 +4,6 @@ An *edge* leads from an observer to one of its subjects. The ``Monitor`` probes 
 ``FailureDetector`` judges each of them (paper section 4.1). A faulty edge becomes an ``Alert``. The
 ``CutDetector`` counts the alerts of all observers, and combines them into one proposal (section 4.2).
 
-Two additions keep an observer from blaming its subjects for other problems: ``TimerLag`` notices that this
-process is overloaded, and ``LinkQuality`` notices that the whole network is bad.
+One addition keeps an observer from blaming its subjects for other problems: ``Delays`` decides whether a late
+answer is due to this process, the network or the subject.
 """

@@ -277,6 +277,10 @@ class CutDetector:
             one for one in self.unstable if one.refused.bit_count() >= self._l and self.is_actionable(one)
         ]
 
+    def has_refused(self, process: Process) -> bool:
+        """Return whether a reported member's host has refused its observers on ``l`` rings."""
+        return self._subjects[process].refused.bit_count() >= self._l
+
     def has_multiple_reporters(self, reports: SubjectReports) -> bool:
         """Return whether more than one observer reports the subject, or all of its observers do.
 

@@ -24,12 +24,10 @@ class Edge:
         "failed_by",
         "misses_allowed",
         "failure_detector",
-        "late",
         "outcomes",
         "passed",
         "phase",
         "deferred",
-        "queued",
         "refused_at",
         "repeats",
         "replaced",
@@ -51,10 +49,6 @@ class Edge:
         self.sequence = 0
         self.unanswered: dict[int, float] = {}
         """When the latest probes without an answer were sent, by their numbers."""
-        self.late = 0.0
-        """By how many seconds the last answer missed the time to resend its probe."""
-        self.queued = 0.0
-        """The same with a higher limit. A miss only lowers it, since the answer may still be in a queue."""
         self.outcomes = 0
         self.streak = 0
         """The number of consecutive successful probes."""
@@ -89,6 +83,13 @@ class Edge:
     def missing(self) -> AlertReason:
         """The reason for a timed-out probe: no answer to either message, or no passed health check."""
         return AlertReason.SILENT if self.phase == PROBED_TWICE and not self.acked else AlertReason.UNHEALTHY
+
+    def take_round_trip(self, sequence: int, now: float) -> float | None:
+        """Return the seconds that the answer to this probe has taken at least, or None if that is unknown."""
+        if (sent_at := self.unanswered.pop(sequence, None)) is not None:
+            return now - sent_at
+        oldest = min(self.unanswered, default=0)
+        return now - self.unanswered[oldest] if 0 < sequence < oldest else None
 
     def record(self, answered: bool, now: float, interval: float) -> None:
         """Record an outcome, at the time of the edge's own clock; see :class:`FailureDetector`."""

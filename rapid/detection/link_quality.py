@@ -45,6 +45,7 @@ MEMORY = 30
 class _History:
     __slots__ = (
         "failing_since",
+        "heard_at",
         "is_unhealthy",
         "late",
         "late_at",
@@ -73,6 +74,7 @@ class _History:
         """The answers in time since the last late one."""
         self.is_unhealthy = False
         """Whether the last failure was the application's health check."""
+        self.heard_at = -inf
         self.late_at = self.late_before = -inf
         """When the subject last answered late, and when it had done so on an earlier occasion."""
 
@@ -105,7 +107,7 @@ class LinkQuality:
         """The consecutive probes that were answered in time."""
         self._late_at = -inf
         self._degraded = False
-        self._outage_began = self._recovery_ends = -inf
+        self._outage_began = self._outage_ended = self._recovery_ends = -inf
         self.minority: int = 0
         """The most members that can fail while a majority remains. The silence of more is an outage."""
 
@@ -158,7 +160,7 @@ class LinkQuality:
                 history.late_before = history.late_at
             history.late_at = self._late_at = now
             history.timely = 0
-        history.silent_since, history.refusals = inf, 0
+        history.silent_since, history.refusals, history.heard_at = inf, 0, now
 
     def on_message(self, sender: Endpoint, now: float, *, was_missing: bool = False) -> None:
         """End an outage, if there is one and the sender was silent.
@@ -172,7 +174,12 @@ class LinkQuality:
         if self._outage_began < began < now - self._interval:
             # the connections may have stalled before a probe noticed it, and the next probe may be far off
             recovery = min(now - began + MISSES * self._interval, self._window)
-            self._outage_began, self._recovery_ends = began, max(self._recovery_ends, now + recovery)
+            self._outage_began, self._outage_ended = began, now
+            self._recovery_ends = max(self._recovery_ends, now + recovery)
+
+    def is_silent(self, subject: Endpoint) -> bool:
+        """Return whether a subject has missed a probe, and no answer has come since, however late."""
+        return self._histories[subject].silent_since < inf
 
     def distrust(self, subject: Endpoint) -> None:
         """Count a subject's answers anew, because this member has just reported it."""
@@ -217,13 +224,15 @@ class LinkQuality:
     def may_be_stalled(self, member: Endpoint, now: float) -> bool:
         """Return whether an outage has just ended, and the connections of this member may not work yet.
 
-        That does not hold for a subject that was failing well before the outage.
+        That does not hold for a subject that was failing well before the outage, or has answered since and
+        then fallen silent.
         """
         if now >= self._recovery_ends:
             return False
         history = self._histories.get(member) or _History()
         failed_before = history.failing_since < self._outage_began - MISSES * self._interval
-        return not (failed_before or history.is_at_fault)
+        failed_after = self._outage_ended <= history.heard_at <= history.silent_since < inf
+        return not (failed_before or failed_after or history.is_at_fault)
 
     def is_degraded(self, now: float) -> bool:
         """Return whether most subjects have repeatedly answered late, and a quarter still do."""

@@ -11,31 +11,20 @@ from typing import NamedTuple
 
 from rapid.detection.alert import AlertReason
 from rapid.detection.backoff import backoff
-from rapid.detection.edge import IDLE, INITIAL_MISSES_ALLOWED, PROBED, PROBED_TWICE, Edge
+from rapid.detection.delays import MAX_SKIPPED_PROBES, Delays
+from rapid.detection.edge import IDLE, PROBED, PROBED_TWICE, Edge
 from rapid.detection.failure_detector import FailureDetectorFactory
-from rapid.detection.link_quality import LinkQuality
 from rapid.detection.subject_reports import ring_bits
-from rapid.detection.timer_lag import TIMEOUT_PER_LAG, TimerLag
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, NodeId, may_resume
 from rapid.settings import Settings
 
-LAG_PER_SKIPPED_PROBE = 0.05
-"""Seconds of timer lag for which one probe of a healthy subject is skipped."""
-MAX_SKIPPED_PROBES = 3
-"""The maximum number of probes skipped because of lag, or of a view change."""
-PAUSE_PER_QUEUEING = 4
-"""The next probe also waits for this multiple of the time that messages spend in queues, so those drain."""
-MAX_QUEUEING_PAUSE = 12
-"""The limit of that wait, and of the measured time, in intervals."""
 SKIPPED_PER_REFUSAL = 2
 """How many times as many probes are skipped of a subject that is reported for refusing them. Each opens a
 connection, which costs as much as six answered probes."""
 STABLE_AFTER = 4
 """Consecutive answers after which a subject is probed in every other interval. Without this, an idle cluster
 sends two thirds more messages."""
-MOST_RETRIES = 3
-"""The most retries that one late refusal stands for."""
 BACKOFF_AFTER = 2
 """The probes of a faulty, silent subject that keep the usual pace, so that a short outage ends promptly."""
 LONGEST_PAUSE = 3
@@ -98,12 +87,8 @@ class Monitor:
     - A faulty subject that stays silent may be overloaded, so its probes back off and are not resent.
     - A refused connection means that the process has ended. The edge is then probed every ``probe_retry``
       seconds until the failure detector decides. After that, lag makes these costly probes rare.
-    - A faulty edge is reported unless the network excuses it; see :class:`LinkQuality`.
-    - When most subjects answer late, the machine or the network is overloaded. That counts as lag, which
-      lengthens the timeouts and skips probes. In a large cluster a probe is then not resent, and neither is
-      one that may still wait for its connection.
-    - When this process was suspended itself, the outcomes of that time are discarded, and ``stats`` counts a
-      stall.
+    - :class:`Delays` lengthens the timeouts and pauses of a busy member, voids the probes that a stall has
+      interrupted, and decides whether to blame the subject of a faulty edge.
     """
 
     def __init__(
@@ -114,16 +99,16 @@ class Monitor:
         *,
         checks: bool = False,
         stats: Counter[str] | None = None,
-        lag: TimerLag | None = None,
-        links: LinkQuality | None = None,
+        delays: Delays | None = None,
         tick_origin: float | None = None,
     ) -> None:
         self._settings = settings
         self._make_failure_detector = make_failure_detector
         self._checks = checks
         self._stats = Counter[str]() if stats is None else stats
-        self._lag = TimerLag(settings.probe_timeout) if lag is None else lag
-        self._links = LinkQuality(settings.probe_interval) if links is None else links
+        self._delays = Delays(settings) if delays is None else delays
+        self._links = self._delays.links
+        self._size = 0
         self._steps: list[Step] = []
         """The steps produced so far by the current input, in order."""
         self._heap: list[tuple[float, int, Edge]] = []
@@ -134,11 +119,6 @@ class Monitor:
         """This member's place among the possible phases, from 0 to 1."""
         self._phase = self._share * settings.probe_interval
         self._restart_grace_until = -inf
-        self._lateness = 0.0
-        """The median of how late the subjects answer, in seconds."""
-        self._minority = 0
-        """The largest minority of a small cluster. So many late subjects may be slow themselves, even if they
-        are most of this member's subjects."""
         self._change_expected_until = -inf
         """A healthy subject has refused a connection, so its removal is likely to begin by then."""
         self._seats: list[Endpoint] = []
@@ -166,9 +146,7 @@ class Monitor:
         failed member: a busy member then goes on deferring probes, while the decision reaches the others.
         """
         self._align(configuration.size)
-        self._lag.is_large = configuration.size > self._settings.full_mesh_limit
-        self._links.minority = minority = max(0, configuration.size - 1) // 2
-        self._minority = minority if configuration.size < configuration.k else 0
+        self._size = configuration.size
         watched = configuration.subjects(me) if me in configuration else ()
         returned = {endpoint for endpoint in self._seats if endpoint in configuration}
         self._seats = [seat.endpoint for seat in configuration.seats]
@@ -186,10 +164,8 @@ class Monitor:
             edge.subject, edge.rings = subject, rings  # it may have been updated
             edges[endpoint] = edge
         kept = {endpoint for endpoint, edge in edges.items() if self.edges.get(endpoint) is edge}
-        self._links.watch(kept, edges.keys() - kept)
+        self._delays.watch(self._size, kept, edges.keys() - kept)
         self.edges = edges
-        if not self._lag.is_large:
-            self._lag.queueing = 0.0
         self._rebuild_heap()
 
     def _schedule_first_probes(self, joined: int, now: float) -> float:
@@ -203,7 +179,7 @@ class Monitor:
 
     def _defer_while_busy(self, now: float) -> float:
         """Defer the probes of reliable subjects anew, in proportion to the lag. Return for how long."""
-        seconds = self._skipped_probes(now) * self._settings.probe_interval
+        seconds = self._delays.skipped_probes(now) * self._settings.probe_interval
         if seconds:
             self._change_expected_until = now + seconds
             for edge in self.edges.values():
@@ -225,7 +201,7 @@ class Monitor:
             edge.repeats = old.repeats
             if old.repeats:
                 edge.misses_allowed = 0
-        self._links.watch((), self.edges)
+        self._delays.watch(self._size, (), self.edges)
         self._rebuild_heap()
 
     def resumed(self, endpoint: Endpoint, now: float) -> bool:
@@ -235,15 +211,14 @@ class Monitor:
             return False
         edge = self.edges[endpoint] = Edge(old.subject, old.rings, self._make_failure_detector(), now)
         edge.misses_allowed = 1  # it has just been heard from, and only the connection is new
-        self._links.watch(self.edges.keys() - {endpoint}, (endpoint,))
+        self._delays.watch(self._size, self.edges.keys() - {endpoint}, (endpoint,))
         self._schedule(edge, self._next_tick(now))
         return True
 
     def stop(self) -> None:
         self.edges = {}
         self._heap = []
-        self._lag.queueing = 0.0
-        self._links.watch((), ())
+        self._delays.watch(0, (), ())
 
     def faulty(self, now: float) -> Sequence[Step]:
         """A step for each edge that is faulty now."""
@@ -268,12 +243,12 @@ class Monitor:
     def on_answered(self, endpoint: Endpoint, node_id: NodeId, sequence: int, now: float) -> Sequence[Step]:
         """Handle a probe acknowledgement from the process ``node_id`` at this endpoint."""
         self._discard_if_stalled(now)
-        self._measure_delay(endpoint, sequence, now)
-        edge = self.edges.get(endpoint)
-        if edge is not None and node_id == edge.subject.node_id and not edge.misses_allowed:
+        if (edge := self.edges.get(endpoint)) is None:
+            return NOTHING
+        self._delays.on_answer(endpoint, edge.take_round_trip(sequence, now), now)
+        if node_id == edge.subject.node_id and not edge.misses_allowed:
             self._links.on_heard(endpoint, now, resent=edge.phase == PROBED_TWICE and not edge.acked)
-        edge = self._waiting_edge(endpoint, sequence)
-        if edge is None:
+        if self._waiting_edge(endpoint, sequence) is None:
             return NOTHING
         if node_id == edge.subject.node_id:
             edge.acked = True
@@ -341,50 +316,7 @@ class Monitor:
                 self._idle_until(edge, at)
 
     def _is_reportable(self, edge: Edge, now: float) -> bool:
-        links, subject = self._links, edge.subject.endpoint
-        return edge.replaced or (
-            edge.faulty and not (links.has_recovered(subject) or links.excuses(subject, now))
-        )
-
-    def _measure_delay(self, endpoint: Endpoint, sequence: int, now: float) -> None:
-        """Count it as lag when most subjects answer late. Timers alone understate a machine's overload."""
-        edge = self.edges.get(endpoint)
-        if edge is None:
-            return
-        timeout = self._settings.probe_timeout
-        if (sent_at := edge.unanswered.pop(sequence, None)) is None:
-            if 0 < sequence < (oldest := min(edge.unanswered, default=0)):  # it is even later than that one
-                self._set_queued(edge, now - edge.unanswered[oldest] - timeout / 2, now)
-            return
-        self._set_lateness(edge, min(max(0.0, now - sent_at - timeout / 2), timeout))
-        self._lag.on_called(now - self._lateness, now)
-        self._set_queued(edge, now - sent_at - timeout / 2, now)
-
-    def _set_lateness(self, edge: Edge, late: float) -> None:
-        edge.late = late
-        if late or self._lateness:
-            worst_first = sorted((other.late for other in self.edges.values()), reverse=True)
-            self._lateness = max(worst_first[max(len(worst_first) // 2, self._minority) :], default=0.0)
-
-    def _set_queued(self, edge: Edge, seconds: float, now: float) -> None:
-        edge.queued = min(max(0.0, seconds), MAX_QUEUEING_PAUSE * self._settings.probe_interval)
-        if edge.queued or self._lag.queueing:
-            self._lag.measure_queueing((other.queued for other in self.edges.values()), now)
-
-    def _estimate_queue(self, edge: Edge, now: float) -> float:
-        """Return what a missed probe suggests about queues, before its answer can tell.
-
-        The first miss of a busy member counts as a late answer; on a new connection, any lag is enough for
-        that. Each further miss shrinks the estimate, so that a real outage is still noticed.
-        """
-        is_new = edge.misses_allowed == INITIAL_MISSES_ALLOWED
-        if (is_new and self._lag_at(now)) or (edge.streak and self._skipped_probes(now)):
-            return now - edge.sent_at
-        return edge.queued / 4
-
-    def _lag_at(self, now: float) -> float:
-        """Return the lag. Unlike that of timers, the lateness of answers lasts until the next probe."""
-        return max(self._lag.at(now), self._lateness)
+        return edge.replaced or (edge.faulty and self._delays.blames(edge.subject.endpoint, now))
 
     def _waiting_edge(self, endpoint: Endpoint, sequence: int) -> Edge | None:
         """Return the edge that is waiting for the answer to this probe, if any."""
@@ -410,9 +342,8 @@ class Monitor:
         elif edge.phase == PROBED:
             edge.phase = PROBED_TWICE
             # counted from now, so that a delay of this process does not shorten the time for the subject
-            self._schedule(edge, now + self._answer_timeout(now))
-            is_queued = self._lag.queueing > 0 or (self._lag.is_large and edge.misses_allowed > 0)
-            if not edge.acked and edge.repeats <= BACKOFF_AFTER and not is_queued:
+            self._schedule(edge, now + self._delays.answer_timeout(now))
+            if not edge.acked and edge.repeats <= BACKOFF_AFTER and self._delays.may_resend(edge):
                 self._steps.append(ProbeSubject(edge))
         else:
             self._fail(edge, edge.missing, now)
@@ -427,7 +358,7 @@ class Monitor:
         edge.deferred, edge.acked = 0, False
         edge.passed = not self._checks
         edge.phase = PROBED
-        self._schedule(edge, now + self._answer_timeout(now))
+        self._schedule(edge, now + self._delays.answer_timeout(now))
         self._steps.append(ProbeSubject(edge))
         if self._checks:
             self._steps.append(CheckSubject(edge))
@@ -438,38 +369,28 @@ class Monitor:
         edge.streak, edge.refused_at = edge.streak + 1, inf
         interval = self._settings.probe_interval
         edge.record(True, now, interval)
-        self._links.record(edge.subject.endpoint, edge.sent_at, answered=True, late=edge.late > 0)
-        skipped = self._skipped_probes(now)
+        endpoint = edge.subject.endpoint
+        self._links.record(endpoint, edge.sent_at, answered=True, late=self._delays.is_late(endpoint))
+        skipped = self._delays.skipped_probes(now)
         if skipped and edge.streak >= STABLE_AFTER:
             skipped = min(skipped + 1, MAX_SKIPPED_PROBES)  # on top of the interval that it always skips
         # probe all stable subjects in the same intervals, so that the process wakes less often
         every = 2 if edge.streak >= STABLE_AFTER and not skipped else 1
-        relief = min(PAUSE_PER_QUEUEING * self._lag.queueing, MAX_QUEUEING_PAUSE * interval)
-        after = edge.sent_at + (skipped + 0.5) * interval + relief
+        after = edge.sent_at + (skipped + 0.5) * interval + self._delays.probe_pause
         self._idle_until(edge, max(now, self._next_tick(after, every)))
-
-    def _skipped_probes(self, now: float) -> int:
-        """Return the number of intervals to skip; on an overloaded machine, probes are most of the load."""
-        return min(int(self._lag_at(now) / LAG_PER_SKIPPED_PROBE), MAX_SKIPPED_PROBES)
 
     def _fail(self, edge: Edge, reason: AlertReason, now: float) -> None:
         """Record a failed probe unless the subject is excused, schedule the next one, and report a faulty
         edge."""
         settings = self._settings
-        self._set_queued(edge, self._estimate_queue(edge, now) if reason is AlertReason.SILENT else 0.0, now)
+        self._delays.on_failure(edge, now, is_silent=reason is AlertReason.SILENT)
         stable, edge.streak = edge.streak >= STABLE_AFTER, 0
         refused = reason is AlertReason.REFUSED
-        self._set_lateness(edge, 0.0)
         if edge.misses_allowed and now < self._restart_grace_until and may_resume(edge.subject):
             self._idle_until(edge, max(now, edge.sent_at + settings.probe_interval))
             return
-        if refused:
-            self._record_refusal(edge, now)
-        elif not edge.misses_allowed:
-            edge.failed_by, edge.refused_at = reason, inf
-            edge.record(False, now, settings.probe_interval)
-            endpoint, unhealthy = edge.subject.endpoint, reason is not AlertReason.SILENT
-            self._links.record(endpoint, edge.sent_at, answered=unhealthy, healthy=not unhealthy)
+        if refused or not edge.misses_allowed:
+            self._record_failure(edge, reason, now)
         else:
             edge.misses_allowed -= 1
         backs_off = reason is AlertReason.SILENT and (edge.faulty or edge.repeats)
@@ -481,24 +402,22 @@ class Monitor:
             until = now
         else:
             repeats = edge.repeats - BACKOFF_AFTER
-            skipped = SKIPPED_PER_REFUSAL * self._skipped_probes(now) if refused else 0
+            skipped = SKIPPED_PER_REFUSAL * self._delays.skipped_probes(now) if refused else 0
             until = edge.sent_at + settings.probe_interval * (backoff(1, repeats, LONGEST_PAUSE) + skipped)
         self._idle_until(edge, max(now, until))
         if is_reportable:
             self._steps.append(Faulty(edge))
 
-    def _record_refusal(self, edge: Edge, now: float) -> None:
-        """Record a refusal, and one for each retry that this process was too busy to send since the last."""
-        settings = self._settings
-        due = 1.0 if edge.faulty else min((now - edge.refused_at) / settings.probe_retry, MOST_RETRIES)
-        edge.failed_by, edge.refused_at = AlertReason.REFUSED, now
-        for _ in range(int(max(1.0, due))):
-            edge.record(False, now, settings.probe_interval)
-            self._links.on_refused(edge.subject.endpoint)
-
-    def _answer_timeout(self, now: float) -> float:
-        """Return the seconds to wait for an answer to each message of a probe."""
-        return (self._settings.probe_timeout + TIMEOUT_PER_LAG * self._lag_at(now)) / 2 + self._lag.queueing
+    def _record_failure(self, edge: Edge, reason: AlertReason, now: float) -> None:
+        endpoint, refused = edge.subject.endpoint, reason is AlertReason.REFUSED
+        unhealthy = reason is not AlertReason.SILENT
+        for _ in range(self._delays.count_failures(edge, now, refused=refused)):
+            edge.record(False, now, self._settings.probe_interval)
+            if refused:
+                self._links.on_refused(endpoint)
+            else:
+                self._links.record(endpoint, edge.sent_at, answered=unhealthy, healthy=not unhealthy)
+        edge.failed_by, edge.refused_at = reason, now if refused else inf
 
     def _align(self, size: int) -> None:
         """Take the phase of this member's group. The groups divide the period of stable subjects evenly."""
@@ -526,12 +445,12 @@ class Monitor:
         self._order = len(self._heap)
 
     def _discard_if_stalled(self, now: float) -> None:
-        """Restart all probes if this process woke too late to tell a slow subject from its own delay."""
+        """Restart the probes if this process woke too late to tell a slow subject from its own delay."""
         if not self._heap or now - self._heap[0][0] <= self._settings.probe_timeout:
             return
         self._stats["stalls"] += 1
         for edge in self.edges.values():
-            if edge.phase != IDLE:
-                edge.phase, edge.deferred, edge.at = IDLE, inf, now
-            edge.at = max(edge.at, self._next_tick(now))
+            if edge.phase != IDLE and self._delays.voids(edge, now):
+                edge.phase, edge.deferred, edge.at = IDLE, inf, self._next_tick(now)
+            edge.at = max(edge.at, now)
         self._rebuild_heap()

@@ -10,8 +10,7 @@ from math import inf
 from random import Random
 
 from rapid.detection.cut_detector import CutDetector
-from rapid.detection.link_quality import LinkQuality
-from rapid.detection.timer_lag import TimerLag
+from rapid.detection.delays import Delays
 from rapid.errors import MetadataError
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS, ClusterId, Endpoint, Member, NodeId
@@ -84,8 +83,7 @@ class Context:
         """Whether the seeds can be looked up again, also when the last answer was empty."""
         self.started_alone = False
         """Whether this process was started without seeds, and is one for the others."""
-        self.lag: TimerLag = TimerLag(settings.probe_timeout, settings.probe_interval)
-        self.links: LinkQuality = LinkQuality(settings.probe_interval)
+        self.delays: Delays = Delays(settings)
         self.lineage: Lineage = Lineage()
         self.embargo: Embargo = Embargo(settings, self.outbox)
         self.lease: OwnLease = OwnLease(me, settings.lease, rng)
@@ -188,7 +186,7 @@ class Context:
 
     def report_network(self, now: float) -> None:
         """Notify the application when the network becomes degraded, or recovers."""
-        if self.links.is_degraded(now) is not self._degraded:
+        if self.delays.links.is_degraded(now) is not self._degraded:
             self._degraded = not self._degraded
             self.stats["network_degradations"] += self._degraded
             self.outbox.notify(NetworkQuality(self._degraded))

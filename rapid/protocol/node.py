@@ -249,7 +249,7 @@ class Node:
     @property
     def patience(self) -> float:
         """The factor by which this member prolongs its timeouts, because its large cluster is overloaded."""
-        return self._context.lag.patience(self._context.now)
+        return self._context.delays.patience(self._context.now)
 
     @property
     def witness_lag(self) -> float:
@@ -497,7 +497,7 @@ class Node:
         """Run all timers that are due."""
         self._advance(now)
         if (due := self.deadline()) is not None:
-            self._context.lag.on_called(due, now)
+            self._context.delays.on_timer(due, now)
         self._context.absence.wake(now)
         self._parts.join_handler.wake(now)
         state = self._parts.state

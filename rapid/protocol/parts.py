@@ -46,8 +46,7 @@ class Parts:
             options.failure_detector or default_detector,
             checks=options.checks,
             stats=context.stats,
-            lag=context.lag,
-            links=context.links,
+            delays=context.delays,
             tick_origin=options.tick_origin,
         )
         self.join_handler = JoinHandler(context, self.monitor, checks=options.checks)

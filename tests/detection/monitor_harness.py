@@ -10,6 +10,7 @@ from random import Random
 
 import pytest
 
+from rapid.detection.delays import Delays
 from rapid.detection.edge import Edge
 from rapid.detection.failure_detector import (
     ConsecutiveDetector,
@@ -17,9 +18,7 @@ from rapid.detection.failure_detector import (
     PhiAccrualDetector,
     WindowedDetector,
 )
-from rapid.detection.link_quality import LinkQuality
 from rapid.detection.monitor import CheckSubject, Faulty, Monitor, ProbeSubject, Step
-from rapid.detection.timer_lag import TimerLag
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.settings import Settings
@@ -65,8 +64,10 @@ class Bench:
         self.time = Scheduler()
         self.settings = settings
         self.stats = Counter[str]()
-        self.lag = TimerLag(settings.probe_timeout)
-        self.links = LinkQuality(settings.probe_interval)
+        self.delays = Delays(settings)
+        self.links = self.delays.links
+        self.is_busy = False
+        """Whether each timer counts as slightly late."""
         self.probes: list[tuple[float, Endpoint]] = []
         self.checks: list[tuple[float, Endpoint, int]] = []
         """When the application was asked about which subject, for the probe of which number."""
@@ -79,8 +80,7 @@ class Bench:
             make_failure_detector or WindowedDetector(settings.detector_window, settings.detector_failures),
             checks=checks,
             stats=self.stats,
-            lag=self.lag,
-            links=self.links,
+            delays=self.delays,
             tick_origin=tick_origin,
         )
         self.configuration = Configuration.of(ClusterId(bytes(16)), 1, map(member, range(size)), settings.k)
@@ -105,6 +105,7 @@ class Bench:
         self.time.run(end)
 
     def _wake(self) -> None:
+        self.delays.on_timer(self.now - 0.01 * self.is_busy, self.now)
         self.follow(self.monitor.wake(self.now, changing=self.changing))
 
     def follow(self, steps: Sequence[Step]) -> None:
@@ -164,6 +165,13 @@ class Bench:
                 self.monitor.on_health_checked(endpoint, node_id, sequence, passes, self.now)
             ),
         )
+
+
+def queue_up(delays: Delays, seconds: float, now: float, *, probe_timeout: float = LAN.probe_timeout) -> None:
+    """Make this a member of a large cluster whose subjects answer this late, seconds after a late timer."""
+    delays.watch(60, (), [at(1)])
+    delays.on_timer(now - 10.01, now - 10)
+    delays.on_answer(at(1), seconds + probe_timeout / 2, now)
 
 
 def at(number: int) -> Endpoint:

@@ -131,7 +131,7 @@ def test_late_answers_of_most_subjects_count_as_lag(size, lags):
     began = bench.now
     bench.until(lambda: bench.sent(bench.one, began))
     bench.run(RESEND + 0.1)
-    assert bench.lag.at(bench.now) == pytest.approx(0.1 * lags, abs=0.005)
+    assert bench.delays.lag(bench.now) == pytest.approx(0.1 * lags, abs=0.005)
 
 
 def test_a_voter_that_returns_from_its_seat_is_judged_anew():
@@ -174,4 +174,4 @@ def test_in_a_large_cluster_late_subjects_count_as_lag_although_they_are_a_minor
     for subject in bench.subjects.values():
         subject.rtt = RESEND + 0.1
     bench.run(3.0)
-    assert bench.lag.at(bench.now) > 0
+    assert bench.delays.lag(bench.now) > 0

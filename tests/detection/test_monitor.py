@@ -218,7 +218,7 @@ def test_a_member_that_lags_waits_longer_for_answers() -> None:
     bench.run(20.0)
     bench.subjects[bench.one].rtt = 0.9  # and the probe's timeout is 0.6
     for _ in range(300):
-        bench.lag.on_called(bench.now - 0.1, bench.now)
+        bench.delays.on_timer(bench.now - 0.1, bench.now)
         bench.run(0.1)
     assert bench.verdicts == {}
     bench.run(20.0)
@@ -232,7 +232,7 @@ def test_a_member_that_lags_probes_the_healthy_less_often(lag: float, interval: 
 
     def run(seconds: float) -> None:
         for _ in range(round(100 * seconds)):
-            bench.lag.on_called(bench.now - lag, bench.now)
+            bench.delays.on_timer(bench.now - lag, bench.now)
             bench.run(0.01)
 
     run(20.0)
@@ -293,7 +293,7 @@ def test_a_busy_member_lets_the_removal_of_a_failed_one_spread_before_it_probes_
 ) -> None:
     bench = Bench(size=30)
     bench.run(20.0)
-    bench.lag.on_called(bench.now - lag, bench.now)
+    bench.delays.on_timer(bench.now - lag, bench.now)
     stay = [member(number) for number in range(30) if at(number) != bench.one]
     before, since = set(bench.subjects), bench.now
     smaller = Configuration.of(bench.configuration.cluster_id, 2, stay, LAN.k)

@@ -105,3 +105,16 @@ def test_a_subject_has_its_full_timeout_when_the_member_wakes_late() -> None:
     bench.run(5.0)
     assert bench.stats["stalls"] == 0
     assert bench.verdicts == {}
+
+
+@pytest.mark.parametrize("sleep", [0.5, 0.9, 3.0, 10.0])
+def test_a_member_that_keeps_stalling_finds_only_the_silent_subject_faulty(sleep: float) -> None:
+    bench = Bench()
+    bench.run(20.0)
+    bench.subjects[bench.one].silent_from = bench.now
+    while bench.now < 20.0 + 20.0 + 6 * sleep:
+        bench.sleep(sleep)
+        bench.delays.on_timer(bench.monitor.due, bench.now)
+        bench.follow(bench.monitor.wake(bench.now))
+        bench.run(0.1)
+    assert list(bench.verdicts) == [bench.one]

@@ -478,7 +478,7 @@ def test_a_node_that_is_woken_late_knows_that_it_lags() -> None:
     due = process.node.deadline()
     assert due is not None
     process.node.wake(due + 0.3)
-    assert process.node._context.lag.at(due + 0.3) == pytest.approx(0.3)
+    assert process.node._context.delays.lag(due + 0.3) == pytest.approx(0.3)
 
 
 # -- what the caller gives

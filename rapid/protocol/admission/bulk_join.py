@@ -41,7 +41,7 @@ class BulkJoin:
         self._context = context
         self._answer = answer
         self.crowd = Crowd(2 * longest_wait(context.settings))
-        self._intake = Intake(context.settings, context.lag)
+        self._intake = Intake(context.settings, context.delays)
         self._epoch: Epoch | None = None
         self._attempt: JoinAttempt | None = None
         self._followed: tuple[ClusterId | None, int] = None, 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from rapid.detection.timer_lag import TimerLag
+from rapid.detection.delays import Delays
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.admission.crowd import LIMIT
 from rapid.settings import Settings
@@ -27,9 +27,9 @@ class Intake:
     so that other changes cannot starve the joiners.
     """
 
-    def __init__(self, settings: Settings, lag: TimerLag) -> None:
+    def __init__(self, settings: Settings, delays: Delays) -> None:
         self._settings = settings
-        self._lag = lag
+        self._delays = delays
         self._joiners: dict[Endpoint, Member] = {}
         self._expected: set[Endpoint] = set()
         self._began = inf
@@ -39,7 +39,7 @@ class Intake:
     def quiet_time(self, crowd: int, now: float) -> float:
         """Return the seconds without news after which a crowd of this size seems to have arrived."""
         count = max(crowd, len(self._joiners))
-        return self._settings.batch_idle_window * (1 + count / JOINERS_PER_WINDOW) + self._lag.at(now)
+        return self._settings.batch_idle_window * (1 + count / JOINERS_PER_WINDOW) + self._delays.lag(now)
 
     def expect(self, joiner: Endpoint, now: float) -> None:
         """Wait for a joiner that has asked, or whose probes begin."""
@@ -85,4 +85,4 @@ class Intake:
         else:
             quiet = self.quiet_time(count, now) * (STRETCH if self._expected else 0.5)
         delays = STRETCH + count / JOINERS_PER_DELAY if self._interruptions < INTERRUPTIONS else 1
-        self.due = min(now + quiet, self._began + delays * (settings.batch_max_delay + self._lag.at(now)))
+        self.due = min(now + quiet, self._began + delays * (settings.batch_max_delay + self._delays.lag(now)))

@@ -11,7 +11,6 @@ from rapid.consensus.instance import Instance, Statement
 from rapid.consensus.quorum import tolerance
 from rapid.consensus.statements import FAST, NO_RANK, ROUND_LIMIT, Promise, Rank, Vote
 from rapid.detection.cut_detector import CutDetector
-from rapid.detection.timer_lag import PAUSE_PER_LAG
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest
@@ -65,7 +64,7 @@ class Agreement:
     ) -> None:
         self._settings = context.settings
         self._rng = context.rng
-        self._lag = context.lag
+        self._delays = context.delays
         self._stats = context.stats
         self._configuration = configuration
         self._detector = detector
@@ -156,7 +155,7 @@ class Agreement:
             valid = self._are_voters(vote.voters) and (vote.rank == FAST or self._is_plausible(vote.rank))
             if valid and (new := self.instance.add_vote(vote)):
                 self._gossip.append(Vote(vote.rank, vote.digest, new), source, now)
-        if self._gossip.count > count and not self._are_few and self._lag.at(now):
+        if self._gossip.count > count and not self._are_few and self._delays.lag(now):
             # the present round is slow but advancing, and another would void its work
             self._round_at = max(self._round_at, now + self._next_round_delay(now))
         if self.instance.conflicts > conflicts:
@@ -192,7 +191,7 @@ class Agreement:
             silent |= 0 if index is None else 1 << index
         lost = instance.fast_round_lost(silent) or self._removed_voters > tolerance(instance.n)
         if lost and instance.highest_round == FAST.round:
-            stagger = self._settings.coordinator_stagger + PAUSE_PER_LAG * self._lag.at(now)
+            stagger = self._settings.coordinator_stagger + self._delays.coordinator_pause(now)
             self._round_at = min(self._round_at, now + self._coordinator_position() * stagger)
 
     # -- helpers
@@ -228,7 +227,7 @@ class Agreement:
         if pending and self._lease.is_needed(now):
             if self._are_few:
                 self._gossip.flush(now, even_if_busy=True)
-            elif self.instance.n <= DIRECT_LIMIT or not self._lag.at(now):
+            elif self.instance.n <= DIRECT_LIMIT or not self._delays.lag(now):
                 self._send_directly([one for one in pending if one.rank > FAST])
         self._hurry_round(now)
         self.skip_lost_fast_round(now)
@@ -273,8 +272,8 @@ class Agreement:
         if self._gossip.divert is not None:  # missing votes are flooded first
             timeout += DIVERSION_TIMEOUT * settings.fast_round_timeout
         if not self._are_few:
-            timeout *= self._lag.patience(now)
-        wait = later * stagger + int(later) * PAUSE_PER_LAG * self._lag.at(now)
+            timeout *= self._delays.patience(now)
+        wait = later * stagger + int(later) * self._delays.coordinator_pause(now)
         return growth * (timeout + wait)
 
     def _hurry_round(self, now: float) -> None:
@@ -296,9 +295,9 @@ class Agreement:
         earlier = (voted & ((1 << instance.me) - 1)).bit_count()
         turn = HOLD_UP * lease.duration
         if not self._are_few:
-            turn = hold_up(lease.duration, instance.n) + self._gossip.lag_delay(now)
+            turn = hold_up(lease.duration, instance.n) + self._delays.gossip_pause(now)
         first = (
-            turn if rank == FAST else turn + CLASSIC_HOLD_UP * lease.duration + self._gossip.lag_delay(now)
+            turn if rank == FAST else turn + CLASSIC_HOLD_UP * lease.duration + self._delays.gossip_pause(now)
         )
         self._hurry_at = self._waits_since[1] + first + earlier * turn
 

@@ -39,6 +39,7 @@ class Convergecast:
         self, context: Context, configuration: Configuration, detector: CutDetector, gossip: Gossip
     ) -> None:
         self._context = context
+        self._delays = context.delays
         self._configuration = configuration
         self._detector = detector
         self._gossip = gossip
@@ -90,11 +91,11 @@ class Convergecast:
         self._delayed_since = min(self._delayed_since, now)
         until = self._delayed_since + settings.batch_max_delay
         if find_root(self._configuration, reported) != self._context.me:
-            until += 2 * self._gossip.lag_delay(now)
+            until += 2 * self._delays.gossip_pause(now)
         else:
             until = min(until, now + settings.batch_idle_window)
             if len(reported) > len(self._detector.failing):
-                until += self._gossip.lag_delay(now)
+                until += self._delays.gossip_pause(now)
         return until if until > now else inf
 
     def end(self, now: float) -> None:
@@ -143,7 +144,7 @@ class Convergecast:
             if self._is_needed(entry):
                 self._entries.append(entry)
                 pause = GATHERING * self._context.settings.gossip_interval
-                pause += GATHERING_PER_LAG * self._context.lag.recent(now)
+                pause += GATHERING_PER_LAG * self._delays.recent_lag(now)
                 self._send_at = min(
                     self._send_at, max(now, self._last + pause) if source is None else now + pause
                 )
@@ -160,7 +161,7 @@ class Convergecast:
 
     def _deadline(self, now: float) -> float:
         """Return when to flood. That multiplies the load, so a busy member waits much longer."""
-        return self._began + self._timeout * self._context.lag.patience(now) + self._gossip.lag_delay(now)
+        return self._began + self._timeout * self._delays.patience(now) + self._delays.gossip_pause(now)
 
     def _pass_on(self, cut: Cut, source: Endpoint | None, healthy: list[Endpoint]) -> None:
         """Send a proposal with its alerts. Other alerts stay behind, because they could block its voters."""

@@ -68,6 +68,7 @@ class Epoch:
         self._me = me
         self._settings = settings
         self._stats = context.stats
+        self._links = context.delays.links
         self._alerted = alerted
         self.votes: bool = configuration.votes(me)
         others, fanout = audience.gossip_neighbours(configuration, me, settings.full_mesh_limit)
@@ -79,7 +80,7 @@ class Epoch:
             configuration.version,
             neighbours,
             settings.gossip_interval,
-            context.lag,
+            context.delays,
             context.outbox.send,
             fanout,
         )
@@ -99,12 +100,16 @@ class Epoch:
         self._own = OwnReports(me)
         self._all_object = configuration.level >= LEVEL_0_3
         """Whether all members object to reports, so that they propose alike."""
-        measure_noise = context.links.measure_noise if self._all_object else None
+        measure_noise = self._links.measure_noise if self._all_object else None
         self._reinforcement = Reinforcement(
-            self.detector, settings.reinforcement_timeout, context.stats, measure_noise, context.lag.patience
+            self.detector,
+            settings.reinforcement_timeout,
+            context.stats,
+            measure_noise,
+            context.delays.patience,
         )
         self._proposer = proposer = Proposer(
-            context, configuration, self.detector, self.gossip, self.agreement, self._convergecast, now
+            context, configuration, self.detector, self.agreement, self._convergecast, now
         )
         self._writes = Writes(context, configuration, self.detector, self.gossip, proposer.on_write, now)
         self._quorum_check = QuorumCheck(context, configuration)
@@ -274,9 +279,7 @@ class Epoch:
         report = self._own.standing(subject)
         if report is None or report.reason is AlertReason.REPLACED:
             return
-        links = self._context.links
-        is_cleared = links.has_recovered(subject) or links.excuses(subject, now)
-        if not is_cleared and now < report.at + self._settings.report_lifetime:
+        if self._context.delays.blames(subject, now) and now < report.at + self._settings.report_lifetime:
             return
         is_proposed = any(cut.removed or not cut.size for cut in self.agreement.proposals.values())
         has_expired = report.at == -inf
@@ -303,9 +306,7 @@ class Epoch:
         if was_unreachable:
             self._report_sweep(source, now)
         # the alerts of an outage arrive before any answer; but a few voters may outlive all their subjects
-        self._context.links.on_message(
-            source, now, was_missing=was_unreachable or self.configuration.all_vote
-        )
+        self._links.on_message(source, now, was_missing=was_unreachable or self.configuration.all_vote)
         for alert in batch.alerts:
             if not self.detector.knows(alert):
                 self._add_alert(alert, source, now)
@@ -326,7 +327,7 @@ class Epoch:
         """A process has answered a probe."""
         for subject in self._own.list_reported():
             # withdrawn one by one, the reports of an outage would single out the last subject
-            if self._context.links.may_be_stalled(subject, now):
+            if self._links.may_be_stalled(subject, now):
                 self.expire_report(subject, now)
         self._review(peer, now)
         if self._resumption is not None:
@@ -335,7 +336,7 @@ class Epoch:
             return
         member = self.configuration.member(peer)
         if member is not None and member.node_id == node_id and self._sweep.on_heard(peer, now):
-            self._context.links.on_message(peer, now, was_missing=True)
+            self._links.on_message(peer, now, was_missing=True)
             self._report_sweep(peer, now)
 
     def expire_report(self, peer: Endpoint, now: float) -> None:
@@ -477,25 +478,25 @@ class Epoch:
                 joiners.append(subject)
                 continue
             if reports.removes:
-                self._context.links.distrust(subject.endpoint)
+                self._links.distrust(subject.endpoint)
             self.alert(subject, reports.change, rings, now, AlertReason.REINFORCED)
         self._evaluate(now)
         return joiners
 
     def _objects(self, reports: SubjectReports, now: float) -> bool:
         """Return whether the network explains the reports: it is noisy, and the subject is no worse here."""
-        links, subject = self._context.links, reports.subject.endpoint
+        subject = reports.subject.endpoint
         if not self._all_object or not reports.removes or reports.leaving:
             return False
         since = self._reinforcement.unstable_since((subject, reports.subject.node_id))
-        return links.excuses(subject, now, since)
+        return self._links.excuses(subject, now, since)
 
     def _advance_sweep(self, now: float) -> None:
         """Advance the sweep: send its probes, and report the members that stayed silent."""
         sweep = self._sweep
         if sweep is None or now < sweep.due:
             return
-        probed, silent = sweep.wake(self.detector, now, noisy=self._context.links.measure_noise(now) > 0)
+        probed, silent = sweep.wake(self.detector, now, noisy=self._links.measure_noise(now) > 0)
         for member in probed:
             self._context.probe(member)
         for member in silent:

@@ -11,8 +11,8 @@ import xxhash
 from rapid.consensus.instance import Statement
 from rapid.consensus.statements import Accept, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.delays import Delays
 from rapid.detection.subject_reports import DOWN, UPDATED, WITHDRAWN, process_of
-from rapid.detection.timer_lag import PAUSE_PER_LAG, TimerLag
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import ClusterId, Endpoint, NodeId
@@ -31,8 +31,6 @@ FAILURE_BATCH_DELAY = 2
 """A failure report waits this many intervals for others, because several observers report each failure."""
 FAILURE_MIN_GAP = 4
 """The shortest pause between two batches with failure reports, in intervals."""
-MAX_LAG_DELAY = 2.0
-"""The longest wait because of lag, in seconds at the default probe interval."""
 DIVERSION_TIMEOUT = 2
 """How long entries may be diverted before and after a proposal, as a multiple of ``fast_round_timeout``."""
 COMPACTION = 64
@@ -59,7 +57,7 @@ class Gossip:
         version: int,
         neighbours: Sequence[Endpoint],
         interval: float,
-        lag: TimerLag,
+        delays: Delays,
         send: Callable[[Endpoint, GossipBatch], None],
         fanout: int | None = None,
     ) -> None:
@@ -75,7 +73,7 @@ class Gossip:
         self._send = send
         self._log: list[tuple[GossipEntry, Endpoint | None]] = []
         self._cursors = dict.fromkeys(self._targets, 0)
-        self._lag = lag
+        self._delays = delays
         self._last = -inf
         self._batches = 0
         self._statements: dict[Rank, dict[Statement, int]] = {}
@@ -126,7 +124,7 @@ class Gossip:
     def flush(self, now: float, *, even_if_busy: bool = False) -> None:
         """Send the entries so far without waiting for others, unless this member is busy."""
         if self.divert is None:
-            self.due = min(self.due, now if even_if_busy else now + self.lag_delay(now))
+            self.due = min(self.due, now if even_if_busy else now + self._delays.gossip_pause(now))
 
     def flood(self, now: float) -> None:
         """Stop diverting entries, and send the neighbours all of them."""
@@ -149,12 +147,6 @@ class Gossip:
             batch.collected = collected
             for target in targets:
                 self._send(target, batch)
-
-    def lag_delay(self, now: float) -> float:
-        """Return how long a busy member delays its alerts, in seconds."""
-        return (
-            min(PAUSE_PER_LAG * self._lag.expected(now), MAX_LAG_DELAY * self._lag.scale) + self._lag.queueing
-        )
 
     def avoid(self, neighbour: Endpoint) -> None:
         """Replace a neighbour that does not answer by the next one, which receives the whole log."""
@@ -256,8 +248,10 @@ class Gossip:
     def _pause_before(self, entry: GossipEntry, now: float) -> float:
         """Return the least time between the last batch and one with this entry, in seconds."""
         if not isinstance(entry, Alert):  # half as long, because members wait for each other's votes
-            return max(self._interval, self.lag_delay(now) / 2)
-        return max(self._interval * (FAILURE_MIN_GAP if entry.status is DOWN else 1), self.lag_delay(now))
+            return max(self._interval, self._delays.gossip_pause(now) / 2)
+        return max(
+            self._interval * (FAILURE_MIN_GAP if entry.status is DOWN else 1), self._delays.gossip_pause(now)
+        )
 
     def full_state(self, complete: bool) -> GossipBatch:
         """Return a batch with all entries, to synchronise with a peer.

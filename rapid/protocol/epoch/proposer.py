@@ -15,7 +15,6 @@ from rapid.protocol.epoch.agreement import Agreement
 from rapid.protocol.epoch.audience import VOTERS_TOLD
 from rapid.protocol.epoch.convergecast import Convergecast
 from rapid.protocol.epoch.departures import Departures
-from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.epoch.timer import Timed, Timer
 
 CROWDED_AFTER = 3600.0
@@ -45,17 +44,15 @@ class Proposer:
         context: Context,
         configuration: Configuration,
         detector: CutDetector,
-        gossip: Gossip,
         agreement: Agreement,
         convergecast: Convergecast | None,
         now: float,
     ) -> None:
         self._settings = context.settings
         self._stats = context.stats
-        self._links = context.links
+        self._delays = context.delays
         self._configuration = configuration
         self._detector = detector
-        self._gossip = gossip
         self._agreement = agreement
         self._convergecast = convergecast
         # members of older releases neither hurry nor wait for staying voters, and would propose other cuts
@@ -168,8 +165,12 @@ class Proposer:
         return cut
 
     def _removes_stalled(self, cut: Cut, now: float) -> bool:
-        """Return whether the cut removes a member as failed whose silence a recent outage explains."""
-        return any(self._links.may_be_stalled(one.endpoint, now) and not one.left for one in cut.removed)
+        """Return whether the cut removes a member whose silence a recent outage explains."""
+        return any(
+            self._delays.links.may_be_stalled(one.endpoint, now)
+            and not (one.left or self._detector.has_refused((one.endpoint, one.node_id)))
+            for one in cut.removed
+        )
 
     def _restart_routine_timeout(self, now: float) -> None:
         """Set the time at which updates and writes pass unstable subjects: when alerts have stopped."""
@@ -179,4 +180,4 @@ class Proposer:
             self._routine_since = min(self._routine_since, now)
             quiet = now + ROUTINE_WAIT * settings.batch_idle_window
             latest = self._routine_since + settings.batch_max_delay
-            self._routine_timeout.due = min(quiet, latest) + self._gossip.lag_delay(now)
+            self._routine_timeout.due = min(quiet, latest) + self._delays.gossip_pause(now)

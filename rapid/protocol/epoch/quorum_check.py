@@ -7,7 +7,7 @@ from math import inf
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.detection.cut_detector import CutDetector
-from rapid.detection.timer_lag import PAUSE_PER_LAG
+from rapid.detection.delays import PAUSE_PER_LAG
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, NodeId
@@ -40,7 +40,7 @@ class QuorumCheck:
         self._rng = context.rng
         self._timeout = context.settings.quorum_timeout
         self._probe_timeout = context.settings.probe_timeout
-        self._lag = context.lag
+        self._delays = context.delays
         self._sync = RandomSync(configuration, context.me, context.settings, context.rng)
         self._votes = configuration.votes(context.me)
         self._doubted_at = -inf
@@ -202,9 +202,11 @@ class QuorumCheck:
             return None
         # a majority can only be counted among all voters
         asks_all = self.lost and self._proposed_at == inf
-        drawn = self._sync.draw(() if asks_all else detector.failing, now, self._lag.at(now), lost=self.lost)
+        drawn = self._sync.draw(
+            () if asks_all else detector.failing, now, self._delays.lag(now), lost=self.lost
+        )
         self._sync.due += min(
-            PAUSE_PER_LAG * self._lag.queueing, self._timeout
+            PAUSE_PER_LAG * self._delays.queueing, self._timeout
         )  # each needs a new connection
         if drawn is not None:
             self.silent.setdefault(drawn, now)
@@ -257,10 +259,10 @@ class QuorumCheck:
 
     def _is_slow(self, now: float, expires: float) -> bool:
         """Return whether a timeout has passed only because this member or the voters are busy."""
-        if self._lag.queueing:
+        if self._delays.queueing:
             return True
         if now < expires:
-            return self._sync.silence and self._lag.at(now) >= OVERLOADED * self._probe_timeout
+            return self._sync.silence and self._delays.lag(now) >= OVERLOADED * self._probe_timeout
         mine, cut = self._configuration, self._proposal
         if len(self._answered) + 1 >= classic_quorum(mine.voter_count):
             return True

@@ -9,7 +9,7 @@ from random import Random
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.detection.backoff import backoff
-from rapid.detection.timer_lag import TIMEOUT_PER_LAG
+from rapid.detection.delays import TIMEOUT_PER_LAG
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 from rapid.protocol.epoch.audience import ATTEMPTS_PER_TIMEOUT, longest_pause

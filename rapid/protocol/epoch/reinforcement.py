@@ -43,7 +43,7 @@ class Reinforcement:
     ``due`` is the next time to :meth:`wake`.
 
     ``measure_noise`` is :meth:`LinkQuality.measure_noise`. With None, as among members of older releases,
-    every subject expires at its second review. ``patience`` is :meth:`TimerLag.patience`.
+    every subject expires at its second review. ``patience`` is :meth:`Delays.patience`.
     """
 
     def __init__(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from rapid.detection.timer_lag import TIMEOUT_PER_LAG
+from rapid.detection.delays import TIMEOUT_PER_LAG
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.context import Context
@@ -76,7 +76,7 @@ class Forcing:
         context, roll = self._context, self.roll
         everyone = (*roll.configuration.members, *roll.configuration.seats)
         silent = [process for process in everyone if process.endpoint not in roll.present]
-        timeout, lag = context.settings.probe_timeout, TIMEOUT_PER_LAG * context.lag.at(now)
+        timeout, lag = context.settings.probe_timeout, TIMEOUT_PER_LAG * context.delays.lag(now)
         if self.peers is None and roll.has_quorum and not self.follow_up:
             ends = self._began + QUORUM_TIMEOUT * timeout
         else:

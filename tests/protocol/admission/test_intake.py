@@ -6,7 +6,7 @@ from math import inf
 
 import pytest
 
-from rapid.detection.timer_lag import TimerLag
+from rapid.detection.delays import Delays
 from rapid.protocol.admission import intake as intakes
 from rapid.protocol.admission.intake import INTERRUPTIONS, Intake
 from rapid.settings import Settings
@@ -15,7 +15,7 @@ from .joiners import joiner
 
 
 def new_intake(lag=None):
-    return Intake(Settings.lan(), lag or TimerLag(1.0))
+    return Intake(Settings.lan(), lag or Delays(Settings.lan()))
 
 
 def stream(intake, gap):
@@ -45,8 +45,8 @@ def test_the_hold_is_short_for_one_joiner_and_long_while_another_is_expected():
 
 
 def test_a_large_crowd_and_lag_lengthen_the_quiet_time():
-    lag = TimerLag(1.0)
-    lag.on_called(0.0, 0.5)
+    lag = Delays(Settings.lan())
+    lag.on_timer(0.0, 0.5)
     assert new_intake(lag).quiet_time(2000, 0.5) == pytest.approx(0.3 + 0.5)
 
 
@@ -56,7 +56,7 @@ def test_a_slow_stream_enters_in_parts():
 
 def test_a_seed_that_lags_holds_a_stream_longer():
     class Steady:
-        def at(self, now):
+        def lag(self, now):
             return 0.5
 
     assert stream(new_intake(Steady()), 0.25) == pytest.approx(3.0 + 15 * 0.02)

@@ -13,7 +13,7 @@ from rapid.consensus.quorum import classic_quorum
 from rapid.consensus.statements import FAST, NO_RANK, ROUND_LIMIT, Accept, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
-from rapid.detection.timer_lag import PAUSE_PER_LAG
+from rapid.detection.delays import PAUSE_PER_LAG
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest, Removal
@@ -32,6 +32,7 @@ from rapid.protocol.epoch.agreement import (
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.messages import GossipBatch
 from rapid.settings import Settings
+from tests.detection.monitor_harness import queue_up
 from tests.protocol.builders import configuration, new_context
 from tests.protocol.fakes import named
 
@@ -62,7 +63,7 @@ class Voter:
             1,
             self.others,
             LAN.gossip_interval,
-            self.context.lag,
+            self.context.delays,
             lambda to, batch: self.sent.append((to, batch)),
         )
         self.detector = CutDetector(self.view, LAN.h, LAN.l)
@@ -435,7 +436,7 @@ def test_the_last_of_many_coordinators_wait_for_random_times_and_not_one_after_t
 def test_a_busy_voter_leaves_those_before_it_more_time() -> None:
     """Their messages take as long to arrive."""
     voter = Voter(place=2)
-    voter.context.lag.on_called(-0.1, 0.0)
+    voter.context.delays.on_timer(-0.1, 0.0)
     voter.agreement.propose(JOIN, 0.0)
     earliest = TIMEOUT + 2 * (STAGGER + PAUSE_PER_LAG * 0.1)
     assert earliest <= voter.agreement.due <= earliest + STAGGER
@@ -502,7 +503,7 @@ def test_a_cut_that_removes_more_voters_than_the_fast_round_tolerates_needs_a_cl
 
 def test_a_busy_voter_leaves_the_first_coordinator_more_time() -> None:
     voter = Voter(place=1)
-    voter.context.lag.on_called(4.9, 5.0)
+    voter.context.delays.on_timer(4.9, 5.0)
     split = (Vote(FAST, JOIN.digest, bits(0, 2)), Vote(FAST, OTHER.digest, bits(3, 4)))
     voter.hears(5.0, proposals=(JOIN, OTHER), votes=split)
     assert voter.agreement.due == pytest.approx(5.0 + STAGGER + PAUSE_PER_LAG * 0.1)
@@ -528,7 +529,7 @@ FEW, T = LAN.full_mesh_limit, LAN.lease
 def leasing(size: int, place: int, lag: float = 0.0) -> Voter:
     voter = Voter(size, place)
     voter.context.lease.use(True, 0.0)
-    voter.context.lag.at = lambda now: lag + 0 * now
+    voter.context.delays.lag = lambda now: lag + 0 * now
     return voter
 
 
@@ -543,7 +544,7 @@ def test_those_that_have_voted_take_turns_to_end_a_fast_round(size, lag, voted, 
     voter = leasing(size, 3, lag)
     voter.agreement.propose(JOIN, 7.0)
     voter.hears(7.01, votes=(Vote(FAST, JOIN.digest, bits(3, *voted)),))
-    turn = HOLD_UP * T if size == FEW else hold_up(T, size) + voter.gossip.lag_delay(7.0)
+    turn = HOLD_UP * T if size == FEW else hold_up(T, size) + voter.context.delays.gossip_pause(7.0)
     assert voter.agreement.due == pytest.approx(7.0 + turns * turn)
 
 
@@ -552,7 +553,7 @@ def test_the_first_classic_round_is_hurried_too_and_later_ones_are_not(lag: floa
     voter = leasing(FEW, 3, lag)
     voter.agreement.propose(JOIN, 7.0)
     voter.hears(7.01, prepares=(Prepare(SECOND),))
-    wait = (HOLD_UP + CLASSIC_HOLD_UP) * T + voter.gossip.lag_delay(7.0)
+    wait = (HOLD_UP + CLASSIC_HOLD_UP) * T + voter.context.delays.gossip_pause(7.0)
     assert voter.agreement.due == pytest.approx(7.01 + wait)
     voter.hears(7.02, prepares=(Prepare(Rank(3, 1)),))
     assert voter.agreement.due >= 7.02 + TIMEOUT
@@ -607,8 +608,7 @@ def test_a_voter_that_missed_the_prepare_of_a_round_starts_a_higher_one() -> Non
 
 def overloaded(size):
     voter = Voter(size)
-    voter.context.lag.is_large = True
-    voter.context.lag.measure_queueing([1.0], 0.0)
+    queue_up(voter.context.delays, 1.0, 0.0)
     voter.agreement.propose(JOIN, 0.0)
     return voter
 

@@ -19,6 +19,7 @@ from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Decided, GossipBatch
 from rapid.settings import Settings
 from rapid.simulation.scenarios import sample_running, stable_cluster
+from tests.detection.monitor_harness import queue_up
 from tests.protocol.builders import configuration, new_context
 from tests.simulation.scenarios import version
 
@@ -194,16 +195,15 @@ def test_a_proposal_spreads_with_its_own_alerts_and_the_rest_goes_to_the_parent(
 
 def test_a_busy_member_gathers_and_waits_longer():
     member = Proband()
-    member.context.lag.is_large = True
-    member.context.lag.on_called(0.9, 1.0)
+    member.context.delays.watch(60, (), ())
+    member.context.delays.on_timer(0.9, 1.0)
     member.receive(1.0, alerts=(down(member.others[0]),))
     assert [at for at, _, _ in member.run(8.0)][:2] == pytest.approx([1.055, 7.467], abs=0.001)
 
 
 def test_queues_that_were_measured_earlier_do_not_hold_up_each_hop():
     member = Proband()
-    member.context.lag.is_large = True
-    member.context.lag.measure_queueing([1.0], 0.0)
+    queue_up(member.context.delays, 1.0, -10.0)
     member.receive(3.0, alerts=(down(member.others[0]),))
     assert [(at, to) for at, to, _ in member.run(3.1)] == [(3.005, member.parent)]
 
@@ -211,8 +211,7 @@ def test_queues_that_were_measured_earlier_do_not_hold_up_each_hop():
 @pytest.mark.parametrize(("queueing", "expired"), [(0.0, 1), (1.0, 0)])
 def test_an_unstable_subject_gets_more_time_while_its_reports_may_be_queued(queueing, expired):
     root = Proband(ROOT)
-    root.context.lag.is_large = True
-    root.context.lag.measure_queueing([queueing], 0.0)
+    queue_up(root.context.delays, queueing, 0.0)
     root.receive(1.0, alerts=(down(root.others[0], 0b11111),))
     root.run(20.0)
     assert root.context.stats["unstable_subjects_expired"] == expired
@@ -220,10 +219,10 @@ def test_an_unstable_subject_gets_more_time_while_its_reports_may_be_queued(queu
 
 def test_queues_that_build_up_during_the_wait_postpone_the_flood():
     member = Proband()
-    member.context.lag.is_large = True
+    member.context.delays.watch(60, (), ())
     member.receive(1.0, alerts=(down(member.others[0]),))
     member.run(2.0)
-    member.context.lag.measure_queueing([1.0], 2.0)
+    queue_up(member.context.delays, 1.0, 2.0)
     assert member.run(27.9) == []
     assert member.run(28.1)
 
@@ -300,14 +299,14 @@ def test_another_member_that_has_enough_reports_leaves_the_proposal_to_the_root_
 @pytest.mark.parametrize(("has_stray_report", "proposed"), [(False, 1.1), (True, 1.5)])
 def test_a_busy_root_waits_longer_only_for_a_failure_of_which_it_has_few_reports(has_stray_report, proposed):
     root = Proband(ROOT)
-    root.context.lag.at = lambda now: 0.05
+    root.context.delays.lag = lambda now: 0.05
     strays = [(1.0, down(root.others[1]))] * has_stray_report
     assert proposed_at(root, [*strays, (1.0, down(root.others[0], ALL_RINGS))]) == proposed
 
 
 def test_a_busy_member_leaves_the_root_more_time_for_its_proposal():
     member = Proband()
-    member.context.lag.at = lambda now: 0.025
+    member.context.delays.lag = lambda now: 0.025
     assert proposed_at(member, [(1.0, down(member.others[0], ALL_RINGS))]) == 1.9
 
 

@@ -230,7 +230,7 @@ def test_a_report_is_withdrawn_after_a_few_answers_in_a_row_or_its_lifetime(
     answers: int, after: float
 ) -> None:
     alone = Alone()
-    links = alone.context.links
+    links = alone.context.delays.links
     links.watch((), [at(1)])
     links.record(at(1), 0.0, answered=False)
     alone.report(1, 0.0)

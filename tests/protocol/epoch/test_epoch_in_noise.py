@@ -22,7 +22,7 @@ REVIEW = LAN.reinforcement_timeout
 def with_unstable_subject(*, noisy, misses=0, status=Status.DOWN, level=4):
     """Others report a subject of this member from 0 s on. In noise, another subject has answered late."""
     alone = member(level=level)
-    subject, links = alone.subject, alone.context.links
+    subject, links = alone.subject, alone.context.delays.links
     links.watch((), [at(subject), at(99)])
     for _ in range(2 * noisy):
         links.record(at(99), 0.0, answered=False)
@@ -35,7 +35,7 @@ def with_unstable_subject(*, noisy, misses=0, status=Status.DOWN, level=4):
 
 
 def add_noise(alone):
-    links = alone.context.links
+    links = alone.context.delays.links
     links.watch((), [at(99)])
     for _ in range(2):
         links.record(at(99), 0.0, answered=False)
@@ -67,7 +67,7 @@ def test_an_observer_objects_when_the_noise_explains_the_reports_and_echoes_them
 def test_an_echoed_report_stands_until_the_subject_has_answered_anew():
     alone, subject = with_unstable_subject(noisy=False)
     for _ in range(5):
-        alone.context.links.record(at(subject), 0.0, answered=True)
+        alone.context.delays.links.record(at(subject), 0.0, answered=True)
     alone.run(REVIEW)
     alone.epoch.on_ack(at(subject), alone.member(subject).node_id, REVIEW)
     assert not alone.stats["reports_withdrawn"]
@@ -101,7 +101,7 @@ def test_a_report_is_withdrawn_beside_a_join_but_not_in_a_reset_or_for_a_success
 
 def test_a_report_is_repeated_at_once_in_the_next_epoch_and_keeps_its_age():
     alone = member()
-    subject, links = alone.subject, alone.context.links
+    subject, links = alone.subject, alone.context.delays.links
     links.watch((), [at(subject)])
     links.record(at(subject), 0.0, answered=False)
     alone.report(subject, 0.0)
@@ -381,7 +381,7 @@ def test_the_full_state_goes_to_the_voter_that_is_probed():
 @pytest.mark.parametrize("silent", [2, 0], ids=["two subjects", "all subjects"])
 def test_a_member_that_was_cut_off_withdraws_all_reports_at_the_first_answer(silent):
     alone = member()
-    subjects, links = [number for number in range(1, 10) if alone.rings(number)], alone.context.links
+    subjects, links = [number for number in range(1, 10) if alone.rings(number)], alone.context.delays.links
     links.watch((), list(map(at, subjects)))
     links.minority = 4
     for number in subjects[: silent or None]:
@@ -396,7 +396,7 @@ def test_a_member_that_was_cut_off_withdraws_all_reports_at_the_first_answer(sil
 @pytest.mark.parametrize("sender", [1, 3], ids=["a subject", "another member"])
 def test_after_an_outage_only_the_removal_of_a_silent_member_waits(case, waits, sender):
     alone = member()
-    links = alone.context.links
+    links = alone.context.delays.links
     links.watch((), [at(1), at(2)])
     for number in (1, 2):
         links.record(at(number), 0.0, answered=False)

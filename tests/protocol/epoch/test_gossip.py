@@ -12,12 +12,13 @@ import pytest
 from rapid.consensus.statements import FAST, NO_RANK, Accept, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.cut_detector import CutDetector
-from rapid.detection.timer_lag import TimerLag
+from rapid.detection.delays import Delays
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.epoch.gossip import COMPACTION, QUICK_BATCHES, Gossip, GossipEntry
 from rapid.protocol.messages import GossipBatch
+from rapid.settings import Settings
 from tests.protocol.harness import at
 
 CLUSTER = ClusterId(b"c" * 16)
@@ -43,8 +44,8 @@ class Log:
 
     def __init__(self, *neighbours: Endpoint, fanout: int | None = None, interval: float = 0.05) -> None:
         self.sent: list[tuple[Endpoint, GossipBatch]] = []
-        self.lag = TimerLag(0.6)
-        self.gossip = Gossip(at(0), CLUSTER, 1, neighbours, interval, self.lag, self._send, fanout)
+        self.delays = Delays(Settings())
+        self.gossip = Gossip(at(0), CLUSTER, 1, neighbours, interval, self.delays, self._send, fanout)
 
     def _send(self, to: Endpoint, facts: GossipBatch) -> None:
         self.sent.append((to, facts))
@@ -372,7 +373,7 @@ def test_after_the_first_batches_all_entries_wait_for_the_interval() -> None:
 
 def test_a_member_that_lags_still_sends() -> None:
     log = Log(at(1))
-    log.lag.on_called(0.0, 0.04)
+    log.delays.on_timer(0.0, 0.04)
     log.gossip.append(Vote(FAST, DIGEST, 1), None, 0.04)
     log.gossip.wake(0.04)
     assert len(log.sent) == 1
@@ -407,7 +408,7 @@ def test_a_member_that_lags_makes_longer_pauses(fact: GossipEntry, times: int) -
     log = Log(at(1)).after_quick_batches()
     log.gossip.append(Vote(FAST, DIGEST, 1), None, 8.0)
     log.gossip.wake(8.0)
-    log.lag.on_called(8.0, 8.04)
+    log.delays.on_timer(8.0, 8.04)
     log.gossip.append(fact, None, 8.04)
     assert log.gossip.due == pytest.approx(8.0 + times * 0.04)
 
@@ -554,15 +555,7 @@ def test_diverted_entries_reach_the_neighbours_only_with_the_flood() -> None:
 @pytest.mark.parametrize(("options", "waits"), [({}, True), ({"even_if_busy": True}, False)])
 def test_a_busy_member_delays_a_flush_unless_it_is_urgent(options, waits, monkeypatch):
     log = Log(at(1))
-    monkeypatch.setattr(TimerLag, "at", lambda _, now: 0.1)
+    monkeypatch.setattr(Delays, "lag", lambda _, now: 0.1)
     log.gossip.flush(1.0, **options)
-    assert log.gossip.due == 1.0 + waits * log.gossip.lag_delay(1.0)
-    assert log.gossip.lag_delay(1.0) > 0
-
-
-def test_the_delay_behind_queues_grows_with_them_and_with_slow_timers():
-    lag = TimerLag(6.0, 10.0)
-    lag.is_large = True
-    lag.measure_queueing([7.0], 0.0)
-    gossip = Gossip(Endpoint("m", 1), ClusterId(bytes(16)), 1, [], 0.2, lag, lambda to, batch: None)
-    assert gossip.lag_delay(0.0) == 20 + 7
+    assert log.gossip.due == 1.0 + waits * log.delays.gossip_pause(1.0)
+    assert log.delays.gossip_pause(1.0) > 0

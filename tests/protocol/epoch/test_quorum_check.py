@@ -14,6 +14,7 @@ from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.epoch.quorum_check import PATIENCE, QuorumCheck
 from rapid.settings import Settings
+from tests.detection.monitor_harness import queue_up
 from tests.protocol.builders import configuration, new_context
 from tests.protocol.harness import at
 
@@ -32,7 +33,7 @@ class Checked:
         self.others = [at(number) for number in range(1, size)]
         self.alive = set(self.others[:alive])
         context = new_context(at(0), LAN, Random(1), {})
-        self.lag = context.lag
+        self.delays = context.delays
         self.check = QuorumCheck(context, self.view)
         self.detector = CutDetector(self.view, LAN.h, LAN.l)
         self.exchanged: list[tuple[float, Endpoint]] = []
@@ -81,7 +82,7 @@ def test_after_a_classic_round_state_is_exchanged_and_no_answer_is_needed() -> N
 def test_a_busy_member_exchanges_state_less_often() -> None:
     checked = Checked()
     checked.check.classic_round(5.0)
-    checked.lag.on_called(5.9, 6.0)
+    checked.delays.on_timer(5.9, 6.0)
     checked.run(8.0)
     assert [when for when, _ in checked.exchanged] == pytest.approx([6.0, 8.0])
 
@@ -432,7 +433,7 @@ def test_among_many_voters_the_subjects_that_stay_stand_for_the_majority(silent,
 @pytest.mark.parametrize(("lag", "lost"), [(0.14, True), (0.15, False)])
 def test_an_overloaded_member_waits_longer_for_silent_voters(lag, lost) -> None:
     checked = Checked(5, votes=False)
-    checked.lag.at = lambda now: lag
+    checked.delays.lag = lambda now: lag
     checked.check.doubt(0.0)
     checked.run(PATIENCE * TIMEOUT)
     assert checked.check.lost is lost
@@ -449,13 +450,12 @@ def test_the_subjects_stand_for_the_majority_only_while_few_members_fail(removed
 
 def test_behind_queues_a_member_asks_rarely_and_keeps_the_quorum_until_they_drain():
     checked = Checked(60)
-    checked.lag.is_large = True
-    checked.lag.measure_queueing([1.0], 0.0)
+    queue_up(checked.delays, 1.0, 0.0)
     checked.check.doubt(0.0)
     checked.run(4 * TIMEOUT)
     (first, _), (second, _), *_ = checked.exchanged
     assert second - first > 8
     assert not checked.check.lost
-    checked.lag.measure_queueing([0.0], 4 * TIMEOUT)
+    queue_up(checked.delays, 0.0, 4 * TIMEOUT)
     checked.run(6 * TIMEOUT)
     assert checked.check.lost

@@ -43,7 +43,7 @@ def test_coordinators_that_lag_leave_each_other_more_time() -> None:
     delays = []
     for endpoint in view(next(iter(nodes.values()))).endpoints:
         agreement = epoch_of(nodes[endpoint]).agreement
-        agreement._lag.on_called(0.0, 0.5)
+        agreement._delays.on_timer(0.0, 0.5)
         delays.append(agreement._next_round_delay(0.5))
     assert delays[0] < net.settings.fast_round_timeout + net.settings.coordinator_stagger
     assert all(later - earlier > 8 * 0.4 for earlier, later in pairwise(delays))

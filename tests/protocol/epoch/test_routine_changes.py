@@ -113,8 +113,8 @@ def update(alone, number=2):
 def test_a_write_or_an_update_passes_when_alerts_have_stopped(lag):
     for change in ({"writes": (A,)}, {"alerts": (update(member()),)}):
         alone = blocked()
-        alone.context.lag.on_called(0.5 - lag, 0.5)
-        delay = alone.epoch.gossip.lag_delay(0.5)
+        alone.context.delays.on_timer(0.5 - lag, 0.5)
+        delay = alone.context.delays.gossip_pause(0.5)
         alone.hears(0.5, **change)
         assert proposes_at(alone, 0.5 + QUIET + delay).is_routine
 

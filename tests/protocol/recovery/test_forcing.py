@@ -65,7 +65,7 @@ def test_a_seat_that_answers_continues_as_well():
 
 def test_a_busy_process_waits_longer():
     caller = Caller()
-    caller.context.lag.at = lambda now: 0.1
+    caller.context.delays.lag = lambda now: 0.1
     assert caller.run() == 3.4
 
 

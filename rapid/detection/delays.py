@@ -1,0 +1,236 @@
+"""Decides whether a delay comes from this process, the network or the subject, and how long to wait for it.
+
+Every part of the protocol that adapts a timeout or a pause asks :class:`Delays`. It has three measurements:
+how late this process's timers fire, how late most subjects answer, and how each subject's probes compare with
+those of the others (:class:`LinkQuality`). A late or missing answer has the first of these causes that fits:
+
+1. **This process is busy**: its timers fire late. The delay is its *lag* (Lifeguard's local health). It waits
+   longer for answers, and sends less. A *stall*, which is a lag beyond ``probe_timeout``, voids open probes.
+2. **The cluster overloads its machines**: it is large, most subjects answer late, and timers have been late
+   too. Messages then wait inside gRPC, where no timer notices their *queueing*. More messages would only
+   lengthen the queues, so the member resends no probe, pauses, and puts off expensive fallbacks.
+3. **The network is slow**: most subjects answer late, but that is no queueing. This *lateness* counts as lag,
+   and ends with the first punctual answers.
+4. **The network is noisy, or has had an outage**: the other subjects miss probes too. That excuses the
+   subject for a limited time.
+5. Otherwise **the subject** is at fault, and its observer reports it.
+
+Lag and stalls delay a series of answers once, so they do not prolong each probe of a silent subject. Together
+with the limits of the excuses, that bounds the stay of a dead member (docs/limits.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from math import inf
+
+from rapid.detection.edge import INITIAL_MISSES_ALLOWED, Edge
+from rapid.detection.link_quality import LinkQuality
+from rapid.overlay.member import Endpoint
+from rapid.settings import Settings
+
+HALF_LIFE = 1.0
+"""Seconds after which a measured lag counts half, at the default probe interval."""
+ACCURACY = 0.005
+"""Seconds of delay that are normal for any timer and do not count as lag."""
+TIMEOUT_PER_LAG = 10
+"""A wait for an answer grows by this multiple of the lag: the answer passes several late queues."""
+PAUSE_PER_LAG = 8
+"""A pause between gossip batches or coordinators is this multiple of the lag, which spares a busy machine."""
+MAX_GOSSIP_PAUSE = 2.0
+"""The limit of that pause for gossip, in seconds at the default probe interval."""
+LAG_PER_SKIPPED_PROBE = 0.05
+"""Seconds of lag for which one probe of a healthy subject is skipped."""
+MAX_SKIPPED_PROBES = 3
+"""The most probes that lag or a view change skips, and the most that one late failure stands for."""
+LEAST_QUEUEING = 0.1
+"""The fraction of ``probe_timeout`` below which late answers show no queue. Resent probes are that late."""
+PAUSE_PER_QUEUEING = 4
+"""The next probe also waits for this multiple of the queueing, so that the queues drain."""
+MAX_QUEUEING = 12
+"""The limit of that wait and of the queueing, in intervals. A late timer explains both."""
+QUEUEING_HALF_LIFE = 5.0
+"""Like ``HALF_LIFE``, for the memory of queues that have drained."""
+MAX_PATIENCE = 12
+"""The factor of :meth:`Delays.patience` at the highest lag."""
+
+
+class Delays:
+    """One member's account of delay. All times are in seconds.
+
+    The lag is at most ``probe_timeout``, so that one long suspension does not count as lasting overload.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._limit = settings.probe_timeout
+        self._longest = MAX_QUEUEING * settings.probe_interval
+        self._scale = max(1.0, settings.probe_interval)
+        """A member that probes less often also measures less often, so it remembers a delay for longer."""
+        self._worst, self._worst_at = 0.0, -inf
+        self._busy_at = -inf
+        """When a timer last fired late."""
+        self._late: dict[Endpoint, float] = {}
+        """By how much each subject's last answer missed the time to resend its probe."""
+        self._lateness = 0.0
+        """The delay that most subjects have."""
+        self._peak, self._peak_at = 0.0, -inf
+        self._voided: set[Endpoint] = set()
+        """The subjects that have not answered since a stall voided their probe."""
+        self._size = 0
+        self.queueing: float = 0.0
+        """The lateness, if overload has caused it; otherwise 0."""
+        self.links: LinkQuality = LinkQuality(settings.probe_interval)
+
+    # -- measurements
+
+    def watch(self, size: int, kept: Collection[Endpoint], new: Collection[Endpoint]) -> None:
+        """Measure these subjects in a view of ``size`` members. Only those ``kept`` have a history."""
+        self._size = size
+        self._late = {subject: self._late[subject] for subject in kept} | dict.fromkeys(new, 0.0)
+        self._voided.intersection_update(kept)
+        self.links.watch(kept, new)
+        self.links.minority = max(0, size - 1) // 2
+        if not self._is_large:
+            self.queueing = 0.0
+
+    def on_timer(self, due: float, now: float) -> None:
+        """Record that a timer due at ``due`` fired at ``now``."""
+        if now - due > ACCURACY:
+            self._busy_at = now
+            self._add_lag(now - due, now)
+
+    def on_answer(self, subject: Endpoint, round_trip: float | None, now: float) -> None:
+        """Record any answer of a subject, and its round-trip time if that is known."""
+        self._voided.discard(subject)
+        if round_trip is not None:
+            self._set_late(subject, round_trip - self._limit / 2, now)
+            self._add_lag(self._lateness, now)
+
+    def on_failure(self, edge: Edge, now: float, *, is_silent: bool) -> None:
+        """Record a failed probe. Under overload, its answer may still be in a queue.
+
+        The first miss of a busy member then counts as a late answer; on a new connection, any lag is enough
+        for that. Each further miss shrinks the estimate, so that a real outage is still noticed.
+        """
+        subject, late = edge.subject.endpoint, 0.0
+        if is_silent and self._may_queue(now):
+            is_new = edge.misses_allowed == INITIAL_MISSES_ALLOWED
+            is_first = (is_new and self._probe_lag(now)) or (edge.streak and self.skipped_probes(now))
+            late = now - edge.sent_at if is_first else self._late[subject] / 4
+        self._set_late(subject, late, now)
+
+    def voids(self, edge: Edge, now: float) -> bool:
+        """Return whether the stall that has just ended voids an open probe, because it took most of its time.
+
+        It voids one probe in a silence, or a process that keeps stalling would never finish any.
+        """
+        if edge.subject.endpoint in self._voided or now - edge.at < edge.at - edge.sent_at:
+            return False
+        self._voided.add(edge.subject.endpoint)
+        return True
+
+    # -- probes
+
+    def answer_timeout(self, now: float) -> float:
+        """Return how long to wait for an answer to each message of a probe."""
+        return (self._limit + TIMEOUT_PER_LAG * self._probe_lag(now)) / 2 + self.queueing
+
+    def count_failures(self, edge: Edge, now: float, *, refused: bool) -> int:
+        """Return for how many probes a failed one stands, because lag has kept this member from sending them.
+
+        The first failure in a row stands only for itself, since lag explains the time that it has taken.
+        """
+        due = 1.0
+        if refused and not edge.faulty:
+            due = (now - edge.refused_at) / self._settings.probe_retry
+        elif not refused and self.links.is_silent(edge.subject.endpoint):
+            due = (now - edge.sent_at - 2 * self.queueing) / (2 * self._settings.probe_interval)
+        return int(min(max(1.0, due), MAX_SKIPPED_PROBES))
+
+    def may_resend(self, edge: Edge) -> bool:
+        """Return whether an unanswered probe may be lost, and is not waiting in a queue or to connect."""
+        return not (self.queueing or (self._is_large and edge.misses_allowed))
+
+    def is_late(self, subject: Endpoint) -> bool:
+        """Return whether the subject's last answer missed the time to resend its probe."""
+        return self._late[subject] > 0
+
+    def skipped_probes(self, now: float) -> int:
+        """Return the number of intervals to skip; on an overloaded machine, probes are most of the load."""
+        return min(int(self._probe_lag(now) / LAG_PER_SKIPPED_PROBE), MAX_SKIPPED_PROBES)
+
+    @property
+    def probe_pause(self) -> float:
+        """The further pause before the next probe of a subject that has answered."""
+        return min(PAUSE_PER_QUEUEING * self.queueing, self._longest)
+
+    def blames(self, subject: Endpoint, now: float) -> bool:
+        """Return whether the subject itself is at fault for the probes that it has failed."""
+        return not (self.links.has_recovered(subject) or self.links.excuses(subject, now))
+
+    # -- gossip and agreement
+
+    def lag(self, now: float) -> float:
+        """Return the longest recent delay, which fades with time, or the queueing if that is longer."""
+        return max(self.recent_lag(now), min(self.queueing, self._limit))
+
+    def recent_lag(self, now: float) -> float:
+        """Return the lag without the queueing."""
+        return self._fade(self._worst, now - self._worst_at, HALF_LIFE)
+
+    def gossip_pause(self, now: float) -> float:
+        """Return how long a busy member delays its alerts."""
+        return min(PAUSE_PER_LAG * self._expected_lag(now), MAX_GOSSIP_PAUSE * self._scale) + self.queueing
+
+    def coordinator_pause(self, now: float) -> float:
+        """Return how much longer each coordinator of a classic round waits for the one before it."""
+        return PAUSE_PER_LAG * self.lag(now)
+
+    def patience(self, now: float) -> float:
+        """Return the factor by which a large cluster prolongs each timeout that leads to more messages.
+
+        Such a timeout assumes that a message was lost. If it only waits in a queue, more messages delay it.
+        """
+        return 1 + (MAX_PATIENCE - 1) * self._expected_lag(now) / self._limit if self._is_large else 1.0
+
+    # -- helpers
+
+    @property
+    def _is_large(self) -> bool:
+        """Whether the cluster is so large that its own messages can overload it."""
+        return self._size > self._settings.full_mesh_limit
+
+    def _may_queue(self, now: float) -> bool:
+        """Return whether overload explains late answers. If all timers are punctual, the network is slow."""
+        return self._is_large and now <= self._busy_at + 2 * self._longest
+
+    def _add_lag(self, seconds: float, now: float) -> None:
+        if ACCURACY < (lag := min(seconds, self._limit)) >= self.recent_lag(now):
+            self._worst, self._worst_at = lag, now
+
+    def _set_late(self, subject: Endpoint, seconds: float, now: float) -> None:
+        self._late[subject] = late = min(max(0.0, seconds), self._longest)
+        if late or self._lateness:
+            # among few members, a slow minority can be most of this member's subjects
+            minority = self.links.minority if self._size < self._settings.k else 0
+            worst_first = sorted(self._late.values(), reverse=True)
+            self._lateness = max(worst_first[max(len(worst_first) // 2, minority) :], default=0.0)
+            self._peak, self._peak_at = max(self.queueing, self._recall_queueing(now)), now
+            is_queued = self._may_queue(now) and self._lateness >= LEAST_QUEUEING * self._limit
+            self.queueing = self._lateness if is_queued else 0.0
+
+    def _probe_lag(self, now: float) -> float:
+        """Return the lag for probes, for which the lateness of answers lasts until the next answers."""
+        return max(self.recent_lag(now), min(self._lateness, self._limit))
+
+    def _expected_lag(self, now: float) -> float:
+        """Return the lag that further messages would cause. Queues that have just drained fill up again."""
+        return max(self.lag(now), min(self._recall_queueing(now), self._limit))
+
+    def _recall_queueing(self, now: float) -> float:
+        return self._fade(self._peak, now - self._peak_at, QUEUEING_HALF_LIFE)
+
+    def _fade(self, seconds: float, age: float, half_life: float) -> float:
+        faded: float = seconds * 0.5 ** (age / (half_life * self._scale))
+        return faded if faded >= ACCURACY else 0.0

@@ -1,0 +1,25 @@
+"""A delay that is over, or that is the observers' own, does not keep a dead member in the view."""
+
+from statistics import median
+
+import pytest
+
+from tests.availability.grid import STORIES
+
+
+@pytest.mark.parametrize(
+    ("cell", "seconds"),
+    [
+        ("killed/spike/10", 0.6),
+        ("silent/outage/3", 9.0),
+        ("silent/stalls/3", 30.0),
+        ("silent/stalls/5/leases", 30.0),
+        ("one-way/stalls/5", 30.0),
+        ("silent/starved/5", 20.0),
+        pytest.param("silent/spike/50", 9.5, marks=pytest.mark.verify),
+    ],
+)
+def test_a_dead_member_goes_in_time_and_alone(cell, seconds):
+    runs = [STORIES[cell](seed) for seed in range(5)]
+    assert median(run["stayed"] for run in runs) <= seconds
+    assert not any(run["evictions"] for run in runs)
