@@ -20,6 +20,7 @@ Our additions, most of which are in ``CutDetector._amend``:
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from math import inf
 
 from rapid.detection.alert import Alert
@@ -280,6 +281,12 @@ class CutDetector:
     def has_refused(self, process: Process) -> bool:
         """Return whether a reported member's host has refused its observers on ``l`` rings."""
         return self._subjects[process].refused.bit_count() >= self._l
+
+    def list_reporters(self, members: Iterable[Endpoint], rings: int = -1) -> list[Endpoint]:
+        """Return the observers that report one of these members as failed, on these rings or on any."""
+        found = (self._configuration.participant(endpoint) for endpoint in members)
+        subjects = (self._subjects[one.endpoint, one.node_id] for one in found if one is not None)
+        return [who for one in subjects for who, held in one.observers.items() if held & one.down & rings]
 
     def has_multiple_reporters(self, reports: SubjectReports) -> bool:
         """Return whether more than one observer reports the subject, or all of its observers do.

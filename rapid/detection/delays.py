@@ -152,6 +152,10 @@ class Delays:
         """Return whether an unanswered probe may be lost, and is not waiting in a queue or to connect."""
         return not (self.queueing or (self._is_large and edge.misses_allowed))
 
+    def watches(self, member: Endpoint) -> bool:
+        """Return whether this member is a subject."""
+        return member in self._late
+
     def is_late(self, subject: Endpoint) -> bool:
         """Return whether the subject's last answer missed the time to resend its probe."""
         return self._late[subject] > 0

@@ -171,7 +171,12 @@ class LinkQuality:
         if not (was_missing if history is None else history.silent_since < inf) or len(self._histories) < 2:
             return
         began = sorted(other.silent_since for other in self._histories.values())[: self.minority + 1][-1]
-        if self._outage_began < began < now - self._interval:
+        if began < now - self._interval:
+            self.end_outage(began, now)
+
+    def end_outage(self, began: float, now: float) -> None:
+        """Give the connections time to recover from an outage, unless its end is known already."""
+        if began > self._outage_began:
             # the connections may have stalled before a probe noticed it, and the next probe may be far off
             recovery = min(now - began + MISSES * self._interval, self._window)
             self._outage_began, self._outage_ended = began, now
@@ -180,6 +185,11 @@ class LinkQuality:
     def is_silent(self, subject: Endpoint) -> bool:
         """Return whether a subject has missed a probe, and no answer has come since, however late."""
         return self._histories[subject].silent_since < inf
+
+    def list_heard(self, since: float) -> list[Endpoint]:
+        """Return the subjects that have answered since then, and have missed no probe after that."""
+        heard = self._histories.items()
+        return [subject for subject, one in heard if one.heard_at >= since and one.silent_since == inf]
 
     def distrust(self, subject: Endpoint) -> None:
         """Count a subject's answers anew, because this member has just reported it."""

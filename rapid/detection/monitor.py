@@ -55,13 +55,20 @@ class CheckSubject(NamedTuple):
     edge: Edge
 
 
+class Missed(NamedTuple):
+    """The subject of this edge has just fallen silent: it has missed the probe of this time."""
+
+    edge: Edge
+    sent_at: float
+
+
 class Faulty(NamedTuple):
     """The failure detector finds this edge faulty, now or still, and it is worse than the other edges."""
 
     edge: Edge
 
 
-Step = ProbeSubject | CheckSubject | Faulty
+Step = ProbeSubject | CheckSubject | Missed | Faulty
 NOTHING: Sequence[Step] = ()
 
 
@@ -411,6 +418,8 @@ class Monitor:
     def _record_failure(self, edge: Edge, reason: AlertReason, now: float) -> None:
         endpoint, refused = edge.subject.endpoint, reason is AlertReason.REFUSED
         unhealthy = reason is not AlertReason.SILENT
+        if not (unhealthy or self._links.is_silent(endpoint)):
+            self._steps.append(Missed(edge, edge.sent_at))
         for _ in range(self._delays.count_failures(edge, now, refused=refused)):
             edge.record(False, now, self._settings.probe_interval)
             if refused:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from math import inf
 
 from rapid.detection.alert import Status
-from rapid.detection.monitor import CheckSubject, ProbeSubject, Step
+from rapid.detection.monitor import CheckSubject, Missed, ProbeSubject, Step
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
@@ -213,6 +213,8 @@ class Membership:
                 self._context.probe(edge.subject, edge.sequence)
             elif isinstance(step, CheckSubject):
                 self._context.request_health_check(edge.subject, edge.sequence)
+            elif isinstance(step, Missed):
+                self.epoch.pre_vote.on_missed(edge.subject.endpoint, step.sent_at, now)
             else:
                 self.epoch.alert(edge.subject, Status.DOWN, edge.rings, now, edge.reason)
 

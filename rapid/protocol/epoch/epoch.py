@@ -111,6 +111,7 @@ class Epoch:
         self._proposer = proposer = Proposer(
             context, configuration, self.detector, self.agreement, self._convergecast, now
         )
+        self.pre_vote = proposer.pre_vote
         self._writes = Writes(context, configuration, self.detector, self.gossip, proposer.on_write, now)
         self._quorum_check = QuorumCheck(context, configuration)
         sweeps = self.votes and (configuration.voter_index(me) or 0) < MAX_SWEEPERS
@@ -227,6 +228,7 @@ class Epoch:
         """Record that a majority has granted this member a lease, perhaps through another member."""
         if self.votes:
             self._quorum_check.on_leased()
+            self.pre_vote.deadline.stop()
         else:
             self._quorum_check.confirm(now)
 
@@ -317,7 +319,7 @@ class Epoch:
             self._writes.add(write, source, now)
         if self.agreement.receive(batch, now):
             self._quorum_check.classic_round(now)
-        is_awaited = self._proposer.departures.on_heard(source)
+        is_awaited = self._proposer.on_heard(source, now)
         # most batches have nothing new
         if is_awaited or self.gossip.count != count or self.agreement.instance.pending_messages:
             self.agreement.respond(now)
@@ -358,7 +360,7 @@ class Epoch:
 
         A non-voter learns from these whether the voters have their quorum.
         """
-        if self._proposer.departures.on_heard(peer):
+        if self._proposer.on_heard(peer, now):
             self._evaluate(now)
         if self._quorum_check.awaits_majority:
             # count the answer even if it reports a lost quorum: the peer may have restarted too
@@ -516,7 +518,10 @@ class Epoch:
 
     def _run_quorum_check(self, now: float) -> None:
         """Run the quorum check's due steps: probe sampled voters, and sync with a random one."""
+        if self.pre_vote.deadline.fires(now) and not self._quorum_check.is_overloaded(now):
+            self._quorum_check.unreachable(self.pre_vote.unheard, now)
         sample = (*self._quorum_check.draw_sample(now), *self._proposer.departures.wake(now))
+        sample += (*self.pre_vote.wake(now),)
         for endpoint in (*sample, *self._quorum_check.draw_failing(self.detector, now)):
             voter = self.configuration.participant(endpoint)
             assert voter is not None, "voters are members"

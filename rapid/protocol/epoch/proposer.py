@@ -9,12 +9,13 @@ from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_3
+from rapid.overlay.member import LEVEL_0_3, Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.agreement import Agreement
 from rapid.protocol.epoch.audience import VOTERS_TOLD
 from rapid.protocol.epoch.convergecast import Convergecast
 from rapid.protocol.epoch.departures import Departures
+from rapid.protocol.epoch.pre_vote import PreVote
 from rapid.protocol.epoch.timer import Timed, Timer
 
 CROWDED_AFTER = 3600.0
@@ -32,8 +33,8 @@ class Proposer:
     - Updates and writes wait only briefly for unstable subjects.
     - An unstable joiner delays removals for ``batch_max_delay`` at most, because its observers may have
       failed.
-    - After an outage, removals wait until the connections have recovered. The alerts of the outage arrive
-      first, and their withdrawals later.
+    - The removal of a silent member waits for the :class:`PreVote`. After an outage, it also waits until the
+      connections have recovered. The alerts of the outage arrive first, and their withdrawals later.
 
     The caller wakes it when one of its ``timers`` is due. A method that returns True asks the caller to
     evaluate the alerts again.
@@ -65,11 +66,14 @@ class Proposer:
         self._routine_timeout = Timer()
         self._joiner_timeout = Timer()
         self.departures = Departures(configuration, context.me, context.settings)
+        self.pre_vote = PreVote(context, configuration, detector)
         self.timers: Sequence[Timed] = (
             self._delay,
             self._routine_timeout,
             self._joiner_timeout,
             self.departures,
+            self.pre_vote,
+            self.pre_vote.deadline,
         )
 
     @property
@@ -103,7 +107,12 @@ class Proposer:
         """Handle an alert that the detector has just recorded."""
         if alert.status in (Status.LEAVING, Status.UPDATED):
             self.departures.on_requested()
+        self.pre_vote.on_alert(alert, now)
         self._restart_routine_timeout(now)
+
+    def on_heard(self, member: Endpoint, now: float) -> bool:
+        """Record a message from a member, and return whether a cut may have been waiting for it."""
+        return self.departures.on_heard(member) | self.pre_vote.on_heard([member], now)
 
     def on_write(self, now: float) -> None:
         """Handle a write that the detector has just recorded."""
@@ -154,6 +163,9 @@ class Proposer:
         if cut is None and now >= self._crowded_after and detector.is_crowded:
             cut = Cut.of()
         self._stats["implicit_alerts"] += detector.implicit - inferred
+        self.pre_vote.review(now)
+        if cut is not None and not (cut.digest in proposals or self.pre_vote.permits(self._list_silent(cut))):
+            cut = None
         if cut is not None and self._removes_stalled(cut, now):
             cut, self._delay.due = None, now + self._settings.probe_retry
         # once another voter has proposed, waiting could only fail the fast round
@@ -166,11 +178,14 @@ class Proposer:
 
     def _removes_stalled(self, cut: Cut, now: float) -> bool:
         """Return whether the cut removes a member whose silence a recent outage explains."""
-        return any(
-            self._delays.links.may_be_stalled(one.endpoint, now)
-            and not (one.left or self._detector.has_refused((one.endpoint, one.node_id)))
-            for one in cut.removed
-        )
+        return any(self._delays.links.may_be_stalled(member, now) for member in self._list_silent(cut))
+
+    def _list_silent(self, cut: Cut) -> list[Endpoint]:
+        """Return the removed members that have neither left nor refused connections."""
+        has_refused = self._detector.has_refused
+        return [
+            one.endpoint for one in cut.removed if not (one.left or has_refused((one.endpoint, one.node_id)))
+        ]
 
     def _restart_routine_timeout(self, now: float) -> None:
         """Set the time at which updates and writes pass unstable subjects: when alerts have stopped."""

@@ -257,12 +257,16 @@ class QuorumCheck:
             return self._continue_check(now)
         return min(expires, now + self._timeout)
 
+    def is_overloaded(self, now: float) -> bool:
+        """Return whether this member cannot tell silent voters from slow ones."""
+        return self._delays.queueing > 0 or self._delays.lag(now) >= OVERLOADED * self._probe_timeout
+
     def _is_slow(self, now: float, expires: float) -> bool:
         """Return whether a timeout has passed only because this member or the voters are busy."""
         if self._delays.queueing:
             return True
         if now < expires:
-            return self._sync.silence and self._delays.lag(now) >= OVERLOADED * self._probe_timeout
+            return self._sync.silence and self.is_overloaded(now)
         mine, cut = self._configuration, self._proposal
         if len(self._answered) + 1 >= classic_quorum(mine.voter_count):
             return True

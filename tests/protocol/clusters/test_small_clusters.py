@@ -65,17 +65,14 @@ def test_an_outage_that_leaves_no_majority_connected_removes_nobody(size, voters
 
 
 @each_seed(6)
-def test_a_split_into_halves_evicts_one_member_at_most_and_none_if_all_probe_the_other_half(seeds):
+def test_a_split_into_halves_evicts_nobody(seeds):
     for seed in range(seeds):
         world, members = cluster(4, seed)
         halves = members[0::2], members[1::2]
-        sees_all = all(
-            set(far) <= set(world.newest.subjects(one)) for near, far in permutations(halves) for one in near
-        )
         interrupt(world, halves, OUTAGES[seed % 6])
         world.run(WINDOW + 10.0)
         assert (world.agreed(), world.newest.size) == (True, 4), seed
-        assert world.stats()["Evicted"] <= (0 if sees_all else 1), seed
+        assert world.stats()["Evicted"] == 0, seed
 
 
 @pytest.mark.parametrize(("owner", "rule"), [(LinkQuality, "may_be_stalled"), (Proposer, "_removes_stalled")])
