@@ -20,6 +20,7 @@ Our additions, most of which are in ``CutDetector._amend``:
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from math import inf
 
@@ -281,6 +282,17 @@ class CutDetector:
     def has_refused(self, process: Process) -> bool:
         """Return whether a reported member's host has refused its observers on ``l`` rings."""
         return self._subjects[process].refused.bit_count() >= self._l
+
+    def reveals_others(self, subject: Endpoint) -> bool:
+        """Return whether no other member is reported, and the subject cannot become stable without a second
+        failure showing: the observers that it needs for that also hold ``l`` rings of each other member."""
+        mine = self._configuration
+        held = Counter(mine.observers(subject))
+        needed = {observer for observer, rings in held.items() if rings > mine.k - self._h}
+        others = (other for other in mine.endpoints if other != subject and other not in needed)
+        return {*self.reported} <= {subject} and all(
+            sum(observer in needed for observer in mine.observers(other)) >= self._l for other in others
+        )
 
     def list_reporters(self, members: Iterable[Endpoint], rings: int = -1) -> list[Endpoint]:
         """Return the observers that report one of these members as failed, on these rings or on any."""

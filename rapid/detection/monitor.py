@@ -66,6 +66,8 @@ class Faulty(NamedTuple):
     """The failure detector finds this edge faulty, now or still, and it is worse than the other edges."""
 
     edge: Edge
+    is_alone: bool = False
+    """Whether the subject's process was killed, and no other subject has failed during the retries."""
 
 
 Step = ProbeSubject | CheckSubject | Missed | Faulty
@@ -413,7 +415,9 @@ class Monitor:
             until = edge.sent_at + settings.probe_interval * (backoff(1, repeats, LONGEST_PAUSE) + skipped)
         self._idle_until(edge, max(now, until))
         if is_reportable:
-            self._steps.append(Faulty(edge))
+            failing = sum(other.outcomes > 0 and not other.streak for other in self.edges.values())
+            # a subject with a state file keeps the time of the batch for its restart
+            self._steps.append(Faulty(edge, refused and failing == 1 and not may_resume(edge.subject)))
 
     def _record_failure(self, edge: Edge, reason: AlertReason, now: float) -> None:
         endpoint, refused = edge.subject.endpoint, reason is AlertReason.REFUSED

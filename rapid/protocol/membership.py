@@ -216,7 +216,9 @@ class Membership:
             elif isinstance(step, Missed):
                 self.epoch.pre_vote.on_missed(edge.subject.endpoint, step.sent_at, now)
             else:
-                self.epoch.alert(edge.subject, Status.DOWN, edge.rings, now, edge.reason)
+                self.epoch.alert(
+                    edge.subject, Status.DOWN, edge.rings, now, edge.reason, is_alone=step.is_alone
+                )
 
     # -- leaving and updates
 

@@ -260,6 +260,8 @@ def install(
     previous, state.epoch = state.epoch, Epoch(context, configuration, now, context.options.alerted)
     if previous.awaits_majority:  # the members that have sent this configuration may have restarted as well
         state.epoch.await_majority(now)
+    if cut is not None:
+        state.epoch.batch.follow(previous.batch, cut, now)
     if cut is not None and cut.is_routine:
         state.epoch.inherit(previous, now)
     begin_epoch(parts, state, before, cut, now)

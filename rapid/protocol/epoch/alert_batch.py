@@ -5,39 +5,57 @@ from __future__ import annotations
 from math import inf
 
 from rapid.detection.alert import Alert, Status
+from rapid.overlay.cut import Cut
+from rapid.overlay.member import Endpoint
 from rapid.settings import Settings
+
+SERIES = 6
+"""How many views in a row one member may change without a wait. More could starve the changes of others."""
 
 
 class AlertBatch:
     """Collects alerts until none was added for ``batch_idle_window``, and for ``batch_max_delay`` at most.
 
-    A single join, update or departure waits only for ``join_idle_window``, unless the view has just changed,
-    so that a series of changes can share a view. ``began`` is the time of that change.
+    That wait is for the rest of a wave. Without any sign of one, it is only ``join_idle_window``. The signs
+    are a second alert, a failure, and a view that other members have just changed. ``began`` is the time of
+    that view.
     """
 
     def __init__(self, settings: Settings, *, began: float = -inf) -> None:
         self._settings = settings
         self._single_from = began + settings.batch_max_delay
+        self._changed: Endpoint | None = None
+        """The only member that has changed this view."""
+        self._series = 0
         self._alerts: list[Alert] = []
         self._first = inf
+        self.is_urgent: bool = False
+        """Whether the last alert reports a failure, and has waited for others already."""
         self.due: float = inf
 
     def __len__(self) -> int:
         return len(self._alerts)
 
-    def add(self, alert: Alert, now: float, *, repeated: bool = False) -> None:
+    def follow(self, previous: AlertBatch, cut: Cut, now: float) -> None:
+        """Record the cut behind this view. A member that waits for each of its changes is not a wave."""
+        self._series = previous._series + 1 if now < previous._single_from else 1
+        changed = (*cut.joined, *cut.updated, *cut.removed)
+        if len(changed) == 1 and self._series <= SERIES:
+            self._changed = changed[0].endpoint
+
+    def add(self, alert: Alert, now: float, *, has_waited: bool = False) -> None:
         """Add an alert, and restart the idle window that suits the batch.
 
-        A ``repeated`` alert has waited in the previous epoch, and must not lose to an update again.
+        An alert ``has_waited`` in the previous epoch, or during retries that have shown no other failure.
         """
         self._alerts.append(alert)
         if len(self._alerts) == 1:
             self._first = now
-        quiet = self._settings.batch_idle_window
         planned = alert.status in (Status.UP, Status.UPDATED, Status.LEAVING)
-        if repeated or (len(self._alerts) == 1 and planned and now >= self._single_from):
-            quiet = self._settings.join_idle_window
-        self._extend(quiet, now)
+        is_calm = now >= self._single_from or alert.subject.endpoint == self._changed
+        is_single = has_waited or (len(self._alerts) == 1 and planned and is_calm)
+        self.is_urgent = has_waited and not planned
+        self._extend(self._settings.join_idle_window if is_single else self._settings.batch_idle_window, now)
 
     def expect_more(self, now: float) -> None:
         """Extend the wait, because another join is on its way."""

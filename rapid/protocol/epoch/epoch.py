@@ -241,9 +241,10 @@ class Epoch:
         rings: int,
         now: float,
         reason: AlertReason = AlertReason.UNSTATED,
+        *,
+        is_alone: bool = False,
     ) -> None:
-        """Report a subject on these rings. A report that this member has made in this epoch is not
-        repeated."""
+        """Report a subject on these rings, once in this epoch. See :class:`Faulty` for ``is_alone``."""
         own = self._own
         adds = status is Status.UP or status is Status.UPDATED
         most = JOINERS_WITHOUT_QUORUM if self.quorum_lost else OWN_JOINERS
@@ -263,7 +264,8 @@ class Epoch:
                 # the check's random sync also resends a non-voter's reports
                 self._quorum_check.doubt(now)
                 self._flood(now)  # the root is likely to be out of reach as well
-        self.batch.add(alert, now, repeated=own.is_repeated(alert))
+        is_alone = is_alone and not self.batch and self.detector.reveals_others(subject.endpoint)
+        self.batch.add(alert, now, has_waited=is_alone or own.is_repeated(alert))
 
     def admit(self, joiners: Sequence[Member], now: float) -> None:
         """Report verified joiners on all rings at once, so that every voter proposes all of them."""
@@ -373,10 +375,7 @@ class Epoch:
     def wake(self, now: float) -> Sequence[Member]:
         """Run all timers that are due. Return the unstable joiners that this member must probe."""
         if now >= self.batch.due:
-            alerts = self.batch.take()
-            self._backlog += alerts
-            self._proposer.on_own_alerts(alerts, now)
-            self._step(now)
+            self._send_batch(now)
         elif now >= self._next_step.due:
             self._step(now)
         if now >= self._writes.due:
@@ -404,6 +403,14 @@ class Epoch:
         return joiners
 
     # -- helpers
+
+    def _send_batch(self, now: float) -> None:
+        alerts = self.batch.take()
+        self._backlog += alerts
+        self._proposer.on_own_alerts(alerts, now)
+        self._step(now)
+        if self.batch.is_urgent:
+            self.gossip.flush(now)
 
     def _flood(self, now: float) -> None:
         if self._convergecast is not None:

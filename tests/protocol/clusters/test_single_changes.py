@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import permutations, product
+from statistics import median
 
 import pytest
 
+from rapid.detection.cut_detector import CutDetector
+from rapid.protocol.epoch.alert_batch import SERIES
 from rapid.settings import Settings
 from rapid.simulation import World
 from rapid.simulation.scenarios import stable_cluster
+from tests.availability.membership import form
 from tests.simulation.scenarios import version
 
 LAN = Settings.lan()
@@ -51,3 +56,65 @@ def test_changes_that_follow_each_other_share_views() -> None:
         world.run(0.1)
     assert world.run_until(lambda: len(world.live) == 40 and world.agreed(), 10.0)
     assert version(world) - before <= 4
+
+
+@pytest.mark.parametrize("size", [3, 5])
+def test_a_lone_kill_waits_for_little_more_than_the_retries(size: int) -> None:
+    def time_kill(seed):
+        world, members = form(size, seed)
+        return changed(world, lambda world: world.crash(members[-1]))
+
+    assert median(map(time_kill, range(5))) < 0.35
+
+
+def count_views_of_two_kills(size, apart):
+    """Kill the two members that share the fewest observers, so that the rings hide one from the other."""
+    world, members = form(size, 0)
+    observers, before = world.newest.observers, version(world)
+    first, second = min(
+        permutations(members, 2),
+        key=lambda pair: sum(one in (pair[1], *observers(pair[1])) for one in observers(pair[0])),
+    )
+    world.crash(first)
+    world.run(apart)
+    world.crash(second)
+    world.expect_agreement(10.0)
+    return version(world) - before
+
+
+@pytest.mark.parametrize("apart", [0.0, 0.05])
+@pytest.mark.parametrize("size", [5, 7])
+def test_two_kills_share_a_view(size: int, apart: float) -> None:
+    assert count_views_of_two_kills(size, apart) == 1
+
+
+def test_a_kill_hurries_only_if_the_reports_that_remove_it_would_show_any_second_one() -> None:
+    hurried = 0
+    for size, seed in product((5, 7, 10), range(3)):
+        view = form(size, seed)[0].newest
+        for subject in filter(CutDetector(view, LAN.h, LAN.l).reveals_others, view.endpoints):
+            hurried += 1
+            observers = view.observers(subject)
+            # at the default watermarks, the report of one ring may be missing
+            for late in (None, *(one for one in observers if observers.count(one) == 1)):
+                reporters = set(observers) - {late}
+                for other in set(view.endpoints) - reporters - {subject}:
+                    assert sum(one in reporters for one in view.observers(other)) >= LAN.l
+    assert 0 < hurried < 3 * (5 + 7 + 10)
+
+
+def test_only_the_first_changes_in_a_row_of_one_member_are_quick() -> None:
+    world = stable_cluster(5, 1)
+    world.run(1.0)
+    seconds = [
+        changed(world, lambda world, turn=turn: world.update(["m3:7400"], metadata={"turn": str(turn)}))
+        for turn in range(SERIES + 2)
+    ]
+    assert max(seconds[:-1]) < LAN.batch_idle_window <= seconds[-1]
+
+
+def test_the_change_of_another_member_waits_for_a_wave() -> None:
+    world = stable_cluster(5, 1)
+    world.run(1.0)
+    changed(world, update)
+    assert changed(world, join) >= LAN.batch_idle_window
