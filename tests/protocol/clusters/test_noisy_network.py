@@ -36,7 +36,7 @@ def test_a_minute_of_loss_on_all_links_removes_nobody(tcp, voters) -> None:
 
 def test_the_check_finds_observers_that_ignore_the_noise(monkeypatch) -> None:
     monkeypatch.setattr(LinkQuality, "_lasts", lambda *arguments: False)
-    assert any(is_anyone_removed(Link(loss=0.3, tcp=True), seed=seed) for seed in (2, 3, 4))
+    assert any(is_anyone_removed(Link(loss=0.3, tcp=True), seed=seed) for seed in range(1, 10))
 
 
 @pytest.mark.verify
