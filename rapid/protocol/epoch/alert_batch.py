@@ -39,9 +39,9 @@ class AlertBatch:
     def follow(self, previous: AlertBatch, cut: Cut, now: float) -> None:
         """Record the cut behind this view. A member that waits for each of its changes is not a wave."""
         self._series = previous._series + 1 if now < previous._single_from else 1
-        changed = (*cut.joined, *cut.updated, *cut.removed)
+        changed = [one.endpoint for group in (cut.joined, cut.updated, cut.removed) for one in group]
         if len(changed) == 1 and self._series <= SERIES:
-            self._changed = changed[0].endpoint
+            self._changed = changed[0]
 
     def add(self, alert: Alert, now: float, *, has_waited: bool = False) -> None:
         """Add an alert, and restart the idle window that suits the batch.
