@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from rapid.protocol.node import Node
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.crowds import CROWDS, Crowds
+from rapid.simulation.random_worlds.dead_member import DEAD_MEMBER, DeadMember
 from rapid.simulation.random_worlds.durable_voters import DURABLE_VOTERS, DurableVoters
 from rapid.simulation.random_worlds.forcing import FORCING, FORCING_EXTRAS, Forcing
 from rapid.simulation.random_worlds.intruder import INTRUDER, Intruder
@@ -31,7 +32,7 @@ from rapid.simulation.random_worlds.writing import WRITING, WritingFleet, Writin
 KIND_BY_REMAINDER: dict[int, type[RandomWorld]] = {
     2: OneFaulty,
     4: OneFaulty,
-    14: OneFaulty,
+    14: DeadMember,
     36: OldFaults,
     7: Merging,
     17: Merging,
@@ -84,6 +85,7 @@ ALL_FAULTS = (
     *DURABLE_VOTERS,
     *CROWDS,
     *OVERLOADED,
+    *DEAD_MEMBER,
 )
 """The names of all faults in all kinds of worlds."""
 

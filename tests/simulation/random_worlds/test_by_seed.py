@@ -11,6 +11,7 @@ import pytest
 from rapid.simulation.random_worlds.base import RandomWorld
 from rapid.simulation.random_worlds.by_seed import KIND_BY_REMAINDER, kind_of, run_seed
 from rapid.simulation.random_worlds.crowds import Crowds
+from rapid.simulation.random_worlds.dead_member import DeadMember
 from rapid.simulation.random_worlds.durable_voters import DurableVoters
 from rapid.simulation.random_worlds.forcing import Forcing
 from rapid.simulation.random_worlds.intruder import Intruder
@@ -55,6 +56,7 @@ KINDS = [
     WritingForcing,
     Crowds,
     Overloaded,
+    DeadMember,
 ]
 BUDGET = 20
 """Worlds of a kind in which a planted bug must show."""
@@ -100,6 +102,8 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (DurableVoters, 56),
     (WritingPowerLoss, 68),
     (Intruder, 79),
+    (DeadMember, 0),
+    (DeadMember, 1),
 ]
 PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
     (mutants.single_observer_removes, OneFaulty, "stability: .* although it is healthy", 0),
