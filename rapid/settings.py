@@ -101,8 +101,8 @@ class Settings:
     changes into one view. A crowd of joiners may wait three times as long or more, so that a whole cluster
     joins at once."""
     join_idle_window: float = 0.02
-    """Seconds that replace ``batch_idle_window`` for a single joiner. A longer window delays the joiner and
-    lets others join with it."""
+    """Seconds that replace ``batch_idle_window`` for a single change, such as one joiner. A longer window
+    delays the change and lets others share its view."""
     gossip_interval: float = 0.05
     """The minimum number of seconds between two gossip batches to the same neighbours in a large cluster. A
     longer interval saves messages and delays agreement."""

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import pkgutil
+import re
 
 import pytest
 
 from rapid.testing import virtual
 from tests.availability import __main__ as table
+from tests.availability import ablation
 from tests.availability.__main__ import main, use_former_paths
 from tests.availability.membership import form
-from tests.availability.tell import tell
+from tests.availability.tell import STORIES, tell
 from tests.worlds.availability import measure
 
 
@@ -97,3 +100,10 @@ def test_a_release_runs_each_seed_once(monkeypatch, tmp_path) -> None:
 def test_a_cell_is_compared_with_the_best_release(stayed, evictions, is_worse) -> None:
     released = [[{"stayed": 1, "evictions": 2}], [{"stayed": 5, "evictions": 0}], "cannot run"]
     assert table.is_worse([{"stayed": stayed, "evictions": evictions}], released) is is_worse
+
+
+def test_a_rule_is_switched_off_for_one_column(capsys) -> None:
+    assert all(story in STORIES and pkgutil.resolve_name(name) for name, _, story in ablation.RULES.values())
+    ablation.main(["--only", "early classic", "--seeds", "1"])
+    with_it, without = map(float, re.findall(r"([\d.]+) s", capsys.readouterr().out))
+    assert with_it + 0.5 < without
