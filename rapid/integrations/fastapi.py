@@ -46,7 +46,8 @@ def lifespan(make: Callable[[], Cluster]) -> Callable[[Any], AbstractAsyncContex
         make: Returns the :class:`rapid.Cluster`, which must not be started. It is called in the serving
             process, once for each start of the application.
     """
-    require_function("make", make, 0, "a plain function that returns a Cluster", plain=True)
+    if make is not None:  # tests that override the dependencies never start the application
+        require_function("make", make, 0, "a plain function that returns a Cluster", plain=True)
 
     @asynccontextmanager
     async def live(app: Any) -> AsyncIterator[dict[str, Cluster]]:

@@ -365,7 +365,7 @@ def bootstrap_without_a_majority(plant: pytest.MonkeyPatch) -> None:
     def followed(founding: BootstrapElection, process: Endpoint, *times: float, **_: bool) -> bool:
         found = followers.setdefault(id(founding), set())
         found.add(process)
-        return not founding._has_granted(times[-1]) and len(found) + 1 >= founding._expected
+        return not founding._has_granted(times[-1]) and len(found) + 1 >= founding.expected
 
     plant.setattr(BootstrapElection, "on_granted", followed)
 
