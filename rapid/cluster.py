@@ -123,6 +123,9 @@ class Cluster(Lifetime):
             hands off its work and is not ready, and rings and leaders skip it. :meth:`start` runs it first.
         announce_age: Whether this member tells the others in which view it joined, so that it can lead by
             ``view.leader(oldest=True)``. That takes one more view change after each of its joins.
+        share_gil: Whether the library may shorten the interpreter's switch interval while the application
+            starves its thread of the GIL. It never changes an interval that the application has set. False
+            on one member applies to its whole process.
 
     Raises:
         EndpointError: An address is not valid.
@@ -153,6 +156,7 @@ class Cluster(Lifetime):
         leave_at_sigterm: bool = True,
         self_check: CheckFunction | SelfCheck | None = None,
         announce_age: bool = False,
+        share_gil: bool = True,
     ) -> None:
         own = as_endpoint(listen)
         advertised = as_advertised(advertise)
@@ -173,6 +177,7 @@ class Cluster(Lifetime):
             leave_at_sigterm=leave_at_sigterm,
             self_check=self_check if isinstance(self_check, SelfCheck | None) else SelfCheck(self_check),
             announce_age=announce_age,
+            share_gil=share_gil,
             release=__version__,
         )
         if is_wildcard((known_as := advertised or own).host):

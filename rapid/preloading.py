@@ -1,5 +1,7 @@
 """Imports the runtime in a parent process, so that its forked children start sooner."""
 
+import sys
+from contextlib import suppress
 from importlib import import_module
 
 _MODULES = (
@@ -30,3 +32,7 @@ def preload() -> None:
     """
     for module in _MODULES:
         import_module(module)
+    if sys.platform == "linux":
+        import_module("rapid.runtime.gil.loop")
+        with suppress(ImportError, OSError, AttributeError):  # each member warns of it
+            import_module("rapid.runtime.gil.system_calls")

@@ -7,7 +7,7 @@ from dataclasses import dataclass, fields, replace
 from math import inf
 from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
-from rapid.arguments import require_bool, require_number
+from rapid.arguments import require_number
 from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError
 from rapid.values import public_value
@@ -48,7 +48,6 @@ class _Arguments(TypedDict, total=False):
     message_limit: int
     queue_limit: int
     busy_timeout: Duration
-    share_gil: bool
 
 
 @public_value
@@ -180,10 +179,6 @@ class Settings:
     is removed as soon as ever. The member's lease still ends, and its exclusive work waits for it. An
     observer with a longer value grants that one. Joins wait for a busy member too, so this time is added to
     ``join_timeout``."""
-    share_gil: bool = True
-    """Whether the library may shorten the interpreter's switch interval while the application starves its
-    thread of the GIL. It never changes an interval that the application has set. False on one member applies
-    to its whole process."""
 
     if TYPE_CHECKING:
 
@@ -194,8 +189,6 @@ class Settings:
             value = getattr(self, field.name)
             if field.type == "int":
                 require_number(field.name, value, whole=True)
-            elif field.type == "bool":
-                require_bool(field.name, value)
             else:
                 object.__setattr__(self, field.name, require_seconds(field.name, value))
         for names, holds, problem in _CHECKS:

@@ -20,7 +20,7 @@ from rapid.settings import Settings
 
 BASES = {"lan": Settings.lan, "wan": Settings.wan, "local": Settings.local}
 """The default settings for each kind of network."""
-KINDS = {field.name: type(field.default) for field in dataclasses.fields(Settings)}
+KINDS = {field.name: {"int": int, "float": float}[str(field.type)] for field in dataclasses.fields(Settings)}
 """The type of each setting, by name. Each float is a number of seconds."""
 
 Reader = Callable[[object, list[str]], Any]
@@ -183,8 +183,6 @@ def read_setting(name: str, value: object) -> str | float:
         return base
     if name not in KINDS:
         raise ValueError(f"unknown setting; {suggest(name, KINDS)}")
-    if KINDS[name] is bool:
-        return parse_bool(as_text(value))
     return parse_int(as_text(value)) if KINDS[name] is int else parse_duration(as_text(value))
 
 

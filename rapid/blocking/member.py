@@ -75,6 +75,7 @@ class Cluster:
         leave_at_sigterm: bool = True,
         self_check: CheckFunction | SelfCheck | None = None,
         announce_age: bool = False,
+        share_gil: bool = True,
     ) -> None:
         self._cluster = cluster.Cluster(
             listen,
@@ -95,6 +96,7 @@ class Cluster:
             leave_at_sigterm=leave_at_sigterm,
             self_check=self_check,
             announce_age=announce_age,
+            share_gil=share_gil,
         )
         self._cluster._has_own_loop = False
 

@@ -129,7 +129,7 @@ class Driver:
         """The clocks and the randomness of the process that the member belongs to."""
         self._loop_thread = self.environment.library_loop()
         self._loop = self._loop_thread.enter(self._lost)
-        self.stalls = StallWatch(options.settings, self._loop, self.environment.clock)
+        self.stalls = StallWatch(options, self._loop, self.environment.clock)
 
     def start(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
         """Start, exactly once. The result is the endpoint that other members use for this node.

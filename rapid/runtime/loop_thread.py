@@ -8,7 +8,6 @@ import os
 import sys
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
@@ -39,10 +38,9 @@ def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
 def _create_loop() -> asyncio.AbstractEventLoop:
     """Return a loop that defends its share of the GIL, or a plain one where the system lacks the means."""
     if sys.platform == "linux":
-        with suppress(ImportError):  # Python was built without ctypes
-            from rapid.runtime.gil.loop import GilLoop
+        from rapid.runtime.gil.loop import GilLoop
 
-            return GilLoop()
+        return GilLoop()
     return asyncio.new_event_loop()
 
 

@@ -53,6 +53,7 @@ class Options(NodeOptions):
     tls: TLS | None = None
     state: str | os.PathLike[str] | None = None
     leave_at_sigterm: bool = True
+    share_gil: bool = True
     announce_age: bool = False
     release: str = ""
     """The version of the library, for the status."""
@@ -74,6 +75,7 @@ class Options(NodeOptions):
             raise SettingsError("state", f"expected the path of a file, got {self.state!r}")
         require_bool("votes", self.votes)
         require_bool("leave_at_sigterm", self.leave_at_sigterm)
+        require_bool("share_gil", self.share_gil)
         require_bool("announce_age", self.announce_age)
         require_flag("rejoin", self.rejoin)
         require_flag("merge", self.merge)

@@ -19,8 +19,8 @@ from rapid.runtime.stalls import Stall
 
 if TYPE_CHECKING:
     from rapid.runtime.gil.selector import GilSelector
+    from rapid.runtime.options import Options
     from rapid.runtime.services.lease_client import LeaseClient
-    from rapid.settings import Settings
 
 PAUSE = 2
 """Probe intervals by which a check must be late to show that the process did not run."""
@@ -28,6 +28,8 @@ NOTABLE = 0.25
 """The share of ``probe_timeout`` from which a wait for the GIL adds to a busy interpreter."""
 LEAST_LEFT, LOOK_AGAIN = 0.5, 0.1
 """The share of a lease that punctual renewals always leave, and the share between two looks below that."""
+PREPARE_AFTER = 4.0
+"""Seconds after which a member without a lease loads the defence of its GIL share, which its start skips."""
 WARN_EVERY = 60.0
 """The fewest seconds between two warnings of a busy interpreter."""
 
@@ -38,10 +40,9 @@ class StallWatch:
     ``loop`` is the library's. Only a :class:`GilLoop` measures the waits for the GIL.
     """
 
-    def __init__(
-        self, settings: Settings, loop: asyncio.AbstractEventLoop, clock: Callable[[], float]
-    ) -> None:
-        self._settings, self._loop, self._clock = settings, loop, clock
+    def __init__(self, options: Options, loop: asyncio.AbstractEventLoop, clock: Callable[[], float]) -> None:
+        self._settings, self._loop, self._clock = options.settings, loop, clock
+        self._shares_gil = options.share_gil
         self._gil: GilSelector | None = getattr(loop, "gil", None)
         self._began_at, self._baseline = monotonic(), self._read_totals()
         self._final: Counter[str] | None = None
@@ -50,7 +51,7 @@ class StallWatch:
         self._warned_at = -inf
         self.pause = Stall(-inf, 0.0, is_gil=False)
         """The last time at which a check was late, by the member's clock. It includes a machine's sleep."""
-        if self._gil is not None and not settings.share_gil:
+        if self._gil is not None and not self._shares_gil:
             self._gil.objectors.add(self)
 
     def stop(self) -> None:
@@ -73,6 +74,8 @@ class StallWatch:
     def check(self) -> None:
         """Note whether this call is late. Call it once in each probe interval."""
         self.pause, self._checked_at = self._find_pause(), self._clock()
+        if self._gil is not None and monotonic() > self._began_at + PREPARE_AFTER:
+            self._gil.prepare()
 
     def warn_if_busy(self, local: object) -> None:
         """Log a wait for the GIL that was long enough to cost a lease."""
@@ -162,13 +165,10 @@ class StallWatch:
         Only a holder of the GIL can shorten the switch interval. So a loop that becomes busy at once could
         otherwise keep the GIL from the library until the lease has ended.
         """
+        if self._gil is not None:
+            self._gil.prepare()
         loop = find_running_loop()
-        if (
-            self._gil is not None
-            and self._settings.share_gil
-            and loop is not None
-            and loop not in self._guarded
-        ):
+        if self._gil is not None and self._shares_gil and loop is not None and loop not in self._guarded:
             self._guarded.add(loop)
             loop.call_soon(_watch_renewals, self._gil, weakref.ref(lease), context=Context())
 

@@ -90,7 +90,7 @@ def _convert(key: str, text: str) -> Any:
         if not 0 <= (seconds := require_seconds(key, text)) < 86400:
             raise rapid.SettingsError(key, f"{text!r}: expected 0 or more, and less than a day")
         return seconds
-    if key in ("votes", "merge", "share_gil", "tls_mutual", "tls_verify_address"):
+    if key in ("votes", "merge", "tls_mutual", "tls_verify_address"):
         if text.lower() not in _TRUTH:
             raise rapid.SettingsError(key, f"{text!r}: expected true or false")
         return _TRUTH[text.lower()]

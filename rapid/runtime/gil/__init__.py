@@ -9,7 +9,7 @@ thread in three ways:
   it, and restarts the interval, so the waiter never gets to ask.
 - A long call into C, such as ``json.loads``, ignores the request until it returns.
 
-:mod:`.meter` measures the waits, and so tells when the thread is *starved*. Meanwhile :mod:`.polling` reduces
-its acquisitions to one for each wake-up, and :mod:`.patience` shortens that one. :mod:`.selector` connects
-the three. All this needs the thread's resource usage and timer slack, which only Linux has.
+:mod:`.meter` measures the waits, and so tells when the thread is *starved*. Meanwhile :mod:`.system_calls`
+reduces its acquisitions to one for each wake-up, and :mod:`.patience` shortens that one. :mod:`.selector`
+connects the three. All this needs the thread's resource usage and timer slack, which only Linux has.
 """

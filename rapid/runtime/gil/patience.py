@@ -10,8 +10,8 @@ That time is the process's switch interval plus the thread's own timer slack.
 
 from __future__ import annotations
 
-import ctypes
 import sys
+from collections.abc import Callable
 from math import isclose
 
 DEFAULT = 0.005
@@ -23,10 +23,6 @@ WAKEUPS = 8000
 interval, because the holder wakes each of them seldom."""
 CROWD, SLACK = 3, 0.6
 """From so many waiting threads on, the slack is this share of the interval. It also delays the timers."""
-
-_PR_SET_TIMERSLACK = 29
-_prctl = ctypes.PyDLL(None).prctl
-_prctl.argtypes = ctypes.c_int, ctypes.c_ulong
 
 
 def choose_interval(present: float, step: float, waiters: float) -> float:
@@ -40,6 +36,8 @@ class Patience:
 
     def __init__(self) -> None:
         self.slack = 0.0
+        self.apply_slack: Callable[[float], None] | None = None
+        """Sets the calling thread's timer slack; None while that is not possible."""
         self._interval = DEFAULT
 
     @property
@@ -68,6 +66,6 @@ class Patience:
         self._interval = DEFAULT
 
     def _set_slack(self, seconds: float) -> None:
-        if seconds != self.slack:
+        if seconds != self.slack and self.apply_slack is not None:
             self.slack = seconds
-            _prctl(_PR_SET_TIMERSLACK, int(seconds * 1e9))  # 0 selects the thread's default
+            self.apply_slack(seconds)

@@ -7,13 +7,15 @@ import selectors
 import socket
 import sys
 import time
+from functools import cache
 from math import inf
 from time import monotonic
+from types import ModuleType
 from weakref import WeakSet
 
+from rapid.log import log
 from rapid.runtime.gil.meter import STALL, Meter
 from rapid.runtime.gil.patience import Patience
-from rapid.runtime.gil.polling import keep_gil_in_reads, poll
 
 REVIEW = 10.0
 """Seconds after a stall at which the starvation is over, unless most wake-ups have still had to wait."""
@@ -26,6 +28,16 @@ OVERDUE = 0.02
 """Seconds by which the thread must be late for another one to step aside."""
 STEP_ASIDE, ATTEMPTS = 0.001, 5
 """Seconds for which another thread then releases the GIL, and how often at most."""
+
+
+@cache
+def _load_system_calls() -> ModuleType | None:
+    try:
+        from rapid.runtime.gil import system_calls
+    except (ImportError, OSError, AttributeError) as error:  # Python lacks ctypes, or is linked statically
+        log.warning("a busy interpreter may delay the member longer", reason=str(error))
+        return None
+    return system_calls
 
 
 class GilSelector(selectors.DefaultSelector):
@@ -47,16 +59,23 @@ class GilSelector(selectors.DefaultSelector):
         """The wake-ups since the last stall or review that had to wait, less those that had not."""
         self._count_at = 0.0
         self._linger = 0.0
+        self._calls: ModuleType | None = None
         os.register_at_fork(after_in_child=self.stop)
 
     @property
     def is_starved(self) -> bool:
         return self._review_at < inf
 
+    def prepare(self) -> None:
+        """Load ctypes, which would slow a member's start, and takes long during a stall. Thread-safe."""
+        if self._calls is None and (calls := _load_system_calls()) is not None:
+            self._calls, self.patience.apply_slack = calls, calls.set_timer_slack
+
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         limit = inf if timeout is None else max(timeout, 0.0)
-        if self._review_at < inf:
-            if (ready := poll(self.get_map(), min(limit, self._linger))) or limit <= self._linger:
+        ready: list[tuple[selectors.SelectorKey, int]]
+        if self._review_at < inf and self._calls is not None:
+            if (ready := self._calls.poll(self.get_map(), min(limit, self._linger))) or limit <= self._linger:
                 if (now := monotonic()) > self._due:  # it has not slept for a while
                     self.read(now)
                 return ready
@@ -78,6 +97,9 @@ class GilSelector(selectors.DefaultSelector):
             self._count_at = now + RECOUNT
             # the first stall may be all that the load has lasted
             waiters = self.meter.count_waiters(now, inf if self.is_starved else wait.seconds)
+            if is_stall and self._calls is None:  # the import is quicker with the right interval
+                self.patience.adjust(wait.step, waiters, may_switch=not self.objectors)
+                self.prepare()
             if is_stall:
                 self._starve(now)
             if self.is_starved:
@@ -104,8 +126,9 @@ class GilSelector(selectors.DefaultSelector):
     def _starve(self, now: float) -> None:
         if not self.is_starved:
             self.starvations += 1
-            for signal in self.signals:
-                keep_gil_in_reads(signal)
+            if self._calls is not None:
+                for signal in self.signals:
+                    self._calls.keep_gil_in_reads(signal)
         self._review_at, self._balance = now + REVIEW, 0
 
     def _review(self, now: float) -> None:

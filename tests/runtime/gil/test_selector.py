@@ -115,7 +115,7 @@ async def test_an_interval_of_the_application_stays(load, chosen, is_meanwhile):
 
 async def test_one_member_without_share_gil_speaks_for_its_process_while_it_runs(load):
     await load.set(YIELDING)
-    async with Cluster(ANY, settings=Settings(share_gil=False)):
+    async with Cluster(ANY, share_gil=False):
         await load.set(YIELDING)
         assert sys.getswitchinterval() == pytest.approx(DEFAULT)
     await load.set(YIELDING)
@@ -198,5 +198,5 @@ asyncio.run(main())
 
 def test_share_gil_must_be_a_bool():
     with pytest.raises(rapid.SettingsError) as raised:
-        Settings(share_gil="no")
+        Cluster(ANY, share_gil="no")
     assert raised.value.field == "share_gil"

@@ -1,4 +1,4 @@
-"""The system calls of an event loop, without releasing the GIL.
+"""The system calls of a starved thread, which do not release the GIL.
 
 Python releases the GIL for each system call, also for one that cannot block, and the caller must then queue
 for it again. ``ctypes.PyDLL`` keeps it.
@@ -15,11 +15,13 @@ from selectors import EVENT_READ, EVENT_WRITE, SelectorKey
 from typing import Any
 
 _libc = ctypes.PyDLL(None, use_errno=True)
-_poll, _recv = _libc.ppoll, _libc.recv
+_poll, _recv, _prctl = _libc.ppoll, _libc.recv, _libc.prctl
+_prctl.argtypes = ctypes.c_int, ctypes.c_ulong
 _poll.argtypes = ctypes.c_void_p, ctypes.c_ulong, ctypes.c_void_p, ctypes.c_void_p
 _recv.argtypes = ctypes.c_int, ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int
 _recv.restype = ctypes.c_ssize_t
 _Timespec = ctypes.c_long * 2
+_PR_SET_TIMERSLACK = 29
 
 
 class _Request(ctypes.Structure):
@@ -63,3 +65,8 @@ def keep_gil_in_reads(file: object) -> None:
     """Let a plain socket keep the GIL in reads that cannot block. Anything else stays as it is."""
     if type(file) is socket.socket:
         file.__class__ = _GilKeepingSocket
+
+
+def set_timer_slack(seconds: float) -> None:
+    """Let the kernel prolong each timed wait of the calling thread by so much; 0 selects the default."""
+    _prctl(_PR_SET_TIMERSLACK, int(seconds * 1e9))
