@@ -11,7 +11,16 @@ from statistics import median
 from rapid.bench import published
 from rapid.bench.experiments import COLD, count_victims
 from rapid.bench.phases import split_sequences
-from rapid.bench.plots import BEGIN, Plot, add_legend, create_figure, mark_label, plot_view_sizes, render_svg
+from rapid.bench.plots import (
+    BEGIN,
+    Plot,
+    add_legend,
+    add_title,
+    create_figure,
+    mark_label,
+    plot_view_sizes,
+    render_svg,
+)
 from rapid.bench.runs import Run
 from rapid.bench.sections import Cell, Section, sections
 from rapid.bench.store import OK
@@ -49,7 +58,7 @@ def list_exhibits(runs: Iterable[Run]) -> Iterator[Exhibit]:
         if (setup := _describe_setup(run)) != described:
             yield (described := setup)
         for exhibit in _bootstrap(section) if run.experiment == "bootstrap" else _crash(section):
-            yield replace(exhibit, title=run.layout.annotate(exhibit.title))
+            yield replace(exhibit, title=section.qualify(run.layout.annotate(exhibit.title)))
 
 
 def _select(runs: Iterable[Run]) -> Iterator[Run]:
@@ -155,7 +164,7 @@ def _format_result(cell: Cell | None, name: str) -> str:
     """Return the median or, if no run succeeded, how far the first one got."""
     if cell is None:
         return NOTHING
-    if not cell.column(name) and (problems := cell.problems()):
+    if not cell.column(name) and (problems := [run.problem for run in cell.runs if run.problem]):
         return problems[0].splitlines()[0]
     return spread(cell.column(name))
 
@@ -166,8 +175,8 @@ def _list_traces(section: Section) -> Iterator[Callable[[], Plot]]:
     for nodes in [size for size in section.sizes() if size >= _SMALLEST] or section.sizes()[-1:]:
         begun = ([run for run in cell.runs if run.at(begin)] for cell in section.cells if cell.nodes == nodes)
         if shown := [min(runs, key=lambda run: run.outcome != OK) for runs in begun if runs]:
-            title = shown[0].layout.annotate(_MIXED) if shown[0].experiment == "bootstrap" else ""
-            yield partial(plot_view_sizes, shown, begin, title)
+            title = _MIXED if shown[0].experiment == "bootstrap" else shown[0].experiment
+            yield partial(plot_view_sizes, shown, begin, section.qualify(shown[0].layout.annotate(title)))
 
 
 def _plot_times(section: Section) -> Plot:
@@ -204,7 +213,7 @@ def _plot_times(section: Section) -> Plot:
         (legend[label],) = panel.plot(*zip(*points, strict=True), marker, color="black", markerfacecolor=face)
     panel.set_xticks(range(len(sizes)), [f"N = {size}" for size in sizes])
     panel.set(ylabel=find_title("bootstrap_seconds"), xlim=(-0.6, len(sizes) - 0.4))
-    panel.set_title(cells[0].runs[0].layout.annotate(_MIXED), fontsize="medium")
+    add_title(figure, section.qualify(cells[0].runs[0].layout.annotate(_MIXED)))
     add_legend(figure, legend)
     caption = (
         "Bars are medians, with a line from minimum to maximum. A pale bar ends where its run was given up."

@@ -64,7 +64,7 @@ class Pair(NamedTuple):
     def list_warnings(self) -> Iterator[str]:
         """Yield the reasons why two commits' series may differ for another cause than their code."""
         old, new = (cell.counted[-1] for cell in self)
-        first, second = (run.origin.circumstances.describe() for run in (old, new))
+        first, second = (run.circumstances.describe() for run in (old, new))
         differing = [name for name in first if first[name] != second[name]]
         if {"machine", "python", "network"}.intersection(differing):
             yield "the machines differ, so the times do not compare the commits"
@@ -115,9 +115,18 @@ def tabulate_ratios(found: Iterable[Section]) -> list[list[str]]:
         for pair in pair_series(section):
             if not pair.after.runs[0].measurements:  # a script's cases are no variants of each other
                 ratio = estimate_ratio(*pair.read(name))
-                case = [section.case, str(pair.after.nodes), pair.after.name, _shorten(pair)]
+                case = [
+                    section.case,
+                    str(pair.after.nodes),
+                    _qualify(pair.after.name, pair.after),
+                    _shorten(pair),
+                ]
                 rows.append([*case, find_title(name), str(ratio), ratio.verdict, pair.note])
     return rows
+
+
+def _qualify(name: str, cell: Cell) -> str:
+    return f"{name} [{cell.distinction}]" if cell.distinction else name
 
 
 def _shorten(pair: Pair) -> str:
@@ -156,7 +165,13 @@ def match_series(before: Iterable[Run], after: Iterable[Run]) -> list[Pair]:
     If a side has such a series under several conditions, the one with the latest run counts.
     """
     first, second = _index_series(before), _index_series(after)
-    return [Pair(cell, second[key]) for key, cell in first.items() if key in second]
+    by_values = {(case, cell.runs[-1].deviation): cell for (case, _), cell in second.items()}
+    # labels come first, since the two commits may have different defaults
+    return [
+        Pair(cell, other)
+        for (case, label), cell in first.items()
+        if (other := second.get((case, label)) or by_values.get((case, cell.runs[-1].deviation)))
+    ]
 
 
 def count_series(runs: Iterable[Run]) -> int:
@@ -168,7 +183,7 @@ def _index_series(runs: Iterable[Run]) -> dict[tuple[object, ...], Cell]:
     found: dict[tuple[object, ...], Cell] = {}
     for cell in (cell for section in sections(runs, compare_commits=False) for cell in section.cells):
         run = cell.runs[-1]
-        key = run.experiment, run.system, run.variant, run.nodes, run.options
+        key = (run.experiment, run.system, run.nodes, run.options), run.variant
         if cell.counted and (key not in found or found[key].runs[-1].id < run.id):
             found[key] = cell
     return found
@@ -182,6 +197,7 @@ def comparison(pairs: Iterable[Pair]) -> list[list[str]]:
         system = f"{new.system} {new.variant}".strip()
         if (old.system, old.variant) != (new.system, new.variant):
             system += f" against {_shorten(pair)}"
+        system = _qualify(new.layout.annotate(system), pair.after)
         columns = ([name for values in cell.values for name in values] for cell in pair)
         before, after = map(dict.fromkeys, columns)
         # the load of other programs is no result, and the note has it
@@ -189,6 +205,6 @@ def comparison(pairs: Iterable[Pair]) -> list[list[str]]:
         for name in names or [*before, *after, find_headline(new.experiment)][:1]:
             samples = pair.read(name)
             ratio, change = estimate_ratio(*samples), str(difference(*samples)) if all(samples) else NOTHING
-            case = [new.experiment, new.layout.annotate(system), str(new.nodes), find_title(name)]
+            case = [new.experiment, system, str(new.nodes), find_title(name)]
             rows.append([*case, *map(spread, samples), change, str(ratio), ratio.verdict, pair.note])
     return rows

@@ -133,6 +133,12 @@ SEQUENCES = {
 }
 """Experiments that share one cluster, since starting its processes costs more than most of them."""
 
+
+def list_phases(experiment: str) -> Sequence[str]:
+    """Return the experiments of a sequence, or else the experiment itself."""
+    return SEQUENCES.get(experiment, (experiment,))
+
+
 NOISE = {"noise-20": 20, "noise-30": 30}
 """The experiments with loss on all links, and its percentage."""
 

@@ -11,8 +11,9 @@ import time
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from rapid.bench.experiments import SEQUENCES, START
-from rapid.bench.phases import split_sequences
+from rapid.bench.experiments import EXPERIMENTS, SEQUENCES, START
+from rapid.bench.origin import LIMIT
+from rapid.bench.phases import name_outcome, split_sequences
 from rapid.bench.results import compute_values, is_disturbed, measure_others
 from rapid.bench.runs import Run
 from rapid.bench.store import OK
@@ -27,6 +28,7 @@ _NOT_TEXT = re.compile(
 )
 """Text that a spreadsheet or pandas would take for something else."""
 _TIME = "begun"
+_PHASES = {phase for phases in SEQUENCES.values() for phase in phases}
 
 
 def list_rows(runs: Iterable[Run]) -> list[Row]:
@@ -70,19 +72,25 @@ def _spell_infinite(value: object) -> object:
 
 
 def _identify(run: Run) -> Row:
-    first = SEQUENCES.get(run.experiment, (run.experiment,))[0]
-    return {
+    phases = list(split_sequences([run]))
+    row: Row = {
         "run": run.id,
         "experiment": run.experiment,
-        "start": START.get(first),
+        "start": START.get(phases[0].experiment),
         "system": run.system,
         "variant": run.variant or None,
         "nodes": run.nodes,
         "number": run.number,
         "simulated": run.is_simulated,
         "outcome": run.outcome,
-        "disturbed": any(map(is_disturbed, split_sequences([run]))),
+        "disturbed": any(map(is_disturbed, phases)),
     }
+    # also for an experiment that ran alone, so that one selection fits all rows
+    for phase in phases:
+        if phase.experiment in _PHASES:
+            row[f"{phase.experiment}_outcome"] = name_outcome(phase)
+            row[f"{phase.experiment}_disturbed"] = is_disturbed(phase)
+    return row
 
 
 def _measure(run: Run) -> Row:
@@ -98,7 +106,11 @@ def _measure(run: Run) -> Row:
 def _list_options(run: Run) -> Row:
     layout = run.layout
     shape = {"members_per_process": layout.members_per_process, "slow": layout.slow}
-    return {**json.loads(run.options), **shape, "limit": run.origin.step_limit}
+    limit = run.origin.step_limit
+    # formats 1 to 4, which have no sources, did not record the limit, and a script has none
+    if limit is None and run.origin.sources and run.experiment in EXPERIMENTS and not run.measurements:
+        limit = LIMIT * layout.slow
+    return {**json.loads(run.options), **shape, "limit": limit}
 
 
 def _describe(run: Run) -> Row:
@@ -117,7 +129,7 @@ def _describe(run: Run) -> Row:
         "python": origin.python,
         **{f"{name}_version": version for name, version in json.loads(origin.libraries).items()},
         "network": origin.network,
-        "environment": origin.circumstances.describe()["environment"] or None,
+        "environment": run.circumstances.describe()["environment"] or None,
         _TIME: time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(run.begun)),
         "command": origin.command,
         "problem": run.problem,

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import product
 from typing import NamedTuple
 
 from rapid.bench import prediction, simulated
-from rapid.bench.experiments import EXPERIMENTS, FORMING
+from rapid.bench.experiments import EXPERIMENTS, FORMING, list_phases
 from rapid.bench.layout import Layout
 from rapid.bench.peers import Peer, named
 from rapid.bench.store import Plan
@@ -59,13 +59,37 @@ class Matrix:
             for one in series if number % 2 else reversed(series):
                 yield self._plan(experiment, one, nodes, number)
         version = named("rapid").version
-        for experiment, nodes, number, variant in product(
-            self.experiments, self.simulated, numbers, self.variants
-        ):
-            if experiment in simulated.EXPERIMENTS:
-                yield self._plan(experiment, _Series(SIMULATED, version, variant), nodes, number)
+        yield from dict.fromkeys(self._simulations(version))
         if self.predicts:
             yield from self._predictions(version)
+
+    def list_warnings(self) -> Iterator[str]:
+        """Yield the ways in which the plans differ from what the options suggest."""
+        phases = dict.fromkeys(phase for name in self.experiments for phase in list_phases(name))
+        if self.simulated and (left := [name for name in phases if name not in simulated.EXPERIMENTS]):
+            yield f"--simulated leaves out {', '.join(left)}; it is for {', '.join(simulated.EXPERIMENTS)}"
+        used = {option for name in self.experiments for option in EXPERIMENTS[name].options}
+        pauses = [f"--{name}" for name in PAUSES if name in used and name not in self.options]
+        if pauses and self._pace > 1 and len(self.variants) > 1:
+            yield (
+                f"all variants pause {self._pace:g} times as long as usual, for the longest probe_interval;"
+                f" give {' and '.join(pauses)} to share runs with a sweep of other values"
+            )
+
+    @property
+    def _pace(self) -> float:
+        """The factor of the default pauses. All variants pause alike, or they could not be compared."""
+        return float(max(1.0, *(variant.changes.get("probe_interval", 1.0) for variant in self.variants)))
+
+    def _simulations(self, version: str) -> Iterator[Plan]:
+        """Simulate each phase alone, with the options of its sequence, so that both share a table."""
+        for experiment, nodes, number, variant in product(
+            self.experiments, self.simulated, range(1, self.runs + 1), self.variants
+        ):
+            plan = self._plan(experiment, _Series(SIMULATED, version, variant), nodes, number)
+            for phase in list_phases(experiment):
+                if phase in simulated.EXPERIMENTS:
+                    yield replace(plan, experiment=phase)
 
     def _list_series(self) -> Iterator[_Series]:
         for peer in self.peers:
@@ -83,9 +107,7 @@ class Matrix:
 
     def _plan(self, experiment: str, series: _Series, nodes: int, number: int) -> Plan:
         layout = Layout() if series.system == SIMULATED else self.layouts.get(nodes, Layout())
-        # all variants pause alike, as the slowest needs it
-        interval = max(1.0, *(variant.changes.get("probe_interval", 1.0) for variant in self.variants))
-        given = {name: usual * layout.slow * interval for name, usual in PAUSES.items()} | {**self.options}
+        given = {name: usual * layout.slow * self._pace for name, usual in PAUSES.items()} | {**self.options}
         options = {name: given[name] for name in EXPERIMENTS[experiment].options}
         if "fraction" in options and "kill" in given:
             del options["fraction"]

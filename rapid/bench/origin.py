@@ -21,6 +21,8 @@ from rapid.settings import Settings
 
 _LIBRARIES = ("grpcio", "protobuf", "structlog", "uvloop", "xxhash")
 BEFORE, AFTER = "before", "after"
+LIMIT = 120.0
+"""The default seconds for a step. They are slowed like the timers."""
 
 
 class Circumstances(NamedTuple):
@@ -32,6 +34,7 @@ class Circumstances(NamedTuple):
     libraries: str
     environment: str
     limit: float | None
+    """None if it has the default value, or was not recorded."""
 
     def describe(self) -> dict[str, str]:
         """Return a text for each field, which is empty if the field has no content."""
@@ -75,12 +78,10 @@ class Origin:
     """``BEFORE`` or ``AFTER`` if this version ran in turn with another, whose ``code`` is ``other_code``."""
     other_code: str = ""
 
-    @property
-    def circumstances(self) -> Circumstances:
-        """The conditions that have nothing to do with the code."""
-        return Circumstances(
-            self.machine, self.python, self.network, self.libraries, self.environment, self.step_limit
-        )
+    def find_circumstances(self, slow: float) -> Circumstances:
+        """Return the conditions, apart from the code, of a run whose timers are slowed by this factor."""
+        limit = None if self.step_limit == LIMIT * slow else self.step_limit
+        return Circumstances(self.machine, self.python, self.network, self.libraries, self.environment, limit)
 
     @property
     def pair(self) -> str:

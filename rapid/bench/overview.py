@@ -64,7 +64,7 @@ def _annotate(cell: Cell) -> str:
         return ""
     start = "simulated" if run.is_simulated else START.get(run.experiment)
     spread = f"spread over {run.spread:g} s" if run.spread and run.experiment in START else ""
-    return "; ".join(filter(None, (start, spread, cell.disturbance)))
+    return "; ".join(filter(None, (start, spread, cell.distinction, cell.disturbance)))
 
 
 def _summarize(values: Sequence[float]) -> tuple[str, str]:

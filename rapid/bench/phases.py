@@ -15,6 +15,12 @@ NOT_REACHED = "the cluster failed in"
 """Begins the problem of a phase that follows a failed one."""
 
 
+def name_outcome(run: Run) -> str:
+    """Return the outcome for a reader, who must not take a phase after a failure for an absent library."""
+    is_skipped = run.outcome == MISSING and (run.problem or "").startswith(NOT_REACHED)
+    return "not reached" if is_skipped else run.outcome
+
+
 def split_sequences(runs: Iterable[Run]) -> Iterator[Run]:
     """Yield the runs, with each run of a sequence replaced by its phases.
 

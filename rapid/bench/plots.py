@@ -79,7 +79,7 @@ def plots(section: Section) -> Iterator[Plot]:
     if any(cell.column(name) for cell in section.cells for name in OVER_SIZES.get(experiment, ())):
         yield _over_sizes(section, OVER_SIZES[experiment])
     if experiment in BEGIN and (shown := list(_first_runs(section))):
-        yield plot_view_sizes(shown, BEGIN[experiment])
+        yield plot_view_sizes(shown, BEGIN[experiment], section.qualify(_name_case(shown[0])))
 
 
 def _distributions(section: Section, what: str) -> Plot:
@@ -150,8 +150,14 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
 
 def _finish(figure: Figure, section: Section, cells: Sequence[Cell], lines: Mapping[str, Any]) -> None:
     """Add the title and the legend."""
-    figure.suptitle(_name_case(section.cells[0].runs[0]), fontsize="medium")
+    add_title(figure, section.qualify(_name_case(section.cells[0].runs[0])))
     add_legend(figure, {mark_label(label, cells): line for label, line in lines.items()})
+
+
+def add_title(figure: Figure, title: str) -> None:
+    """Put a title above the panels, on as many lines as it needs."""
+    width = int(figure.get_figwidth() / (1.2 * _LETTER))
+    figure.suptitle(fill(title, width), fontsize="medium", parse_math=False)
 
 
 def mark_label(label: str, cells: Sequence[Cell]) -> str:
@@ -181,7 +187,7 @@ def _name_case(run: Run) -> str:
     return run.layout.annotate(f"{START[run.experiment]} bootstrap{spread}")
 
 
-def plot_view_sizes(shown: list[Run], begin: str, title: str = "") -> Plot:
+def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
     """Plot the size of each process's view over time, with one panel per system on the same axes."""
     experiment, columns = shown[0].experiment, min(len(shown), 3)
     rows = -(-len(shown) // columns)
@@ -212,7 +218,7 @@ def plot_view_sizes(shown: list[Run], begin: str, title: str = "") -> Plot:
     low, high = panels[0].get_ylim()
     panels[0].set(xlim=(start, end), ylim=(low - 0.5, high + 0.5))
     panels[0].locator_params(axis="y", integer=True, min_n_ticks=1)
-    figure.suptitle(f"{title or _name_case(shown[0])}, N = {shown[0].nodes}", fontsize="medium")
+    add_title(figure, f"{title}, N = {shown[0].nodes}")
     figure.supylabel("members in the view", fontsize="medium")
     figure.supxlabel(f"seconds since {_EVENTS.get(experiment, 'the fault began')}", fontsize="medium")
     notes = " A process without a view yet is at 0." * (experiment in ("bootstrap", COLD))

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from collections.abc import Iterable, Iterator
 from importlib.util import find_spec
 from types import TracebackType
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import TYPE_CHECKING, Self, TextIO, TypeVar
 
 if TYPE_CHECKING:
     from rich.progress import Progress as Bars
@@ -15,6 +16,17 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 QUIET = 2.0
 """Seconds between progress lines when standard error is not a terminal."""
+
+
+def show(text: str, stream: TextIO) -> None:
+    """Print a line. If the reader has exited, discard further output, since the results go to a file."""
+    try:
+        print(text, file=stream, flush=True)
+    except BrokenPipeError:
+        with open(os.devnull, "w") as nowhere:
+            os.dup2(nowhere.fileno(), stream.fileno())
+        if stream is sys.stdout:
+            show("rapid bench: warning: standard output is closed; the runs go on and are stored", sys.stderr)
 
 
 class Progress:
@@ -45,7 +57,7 @@ class Progress:
         elif time.monotonic() - self._last >= QUIET:
             self._last = time.monotonic()
             of_runs = f"{self._done + 1} of {self._runs}"
-            print(f"{of_runs}: {self._what}: {what} {done:.0f} of {total:.0f}", file=sys.stderr, flush=True)
+            show(f"{of_runs}: {self._what}: {what} {done:.0f} of {total:.0f}", sys.stderr)
 
     def end(self, line: str = "") -> None:
         """End the current run, and print the line, if any, on standard output."""
@@ -53,7 +65,7 @@ class Progress:
         if self._bars is not None:
             self._bars.advance(self._all)
         if line:
-            print(line, flush=True)
+            show(line, sys.stdout)
 
     def __enter__(self) -> Self:
         if self._bars is not None:

@@ -70,9 +70,7 @@ def table(section: Section) -> tuple[Row, list[Row]]:
 def problems(section: Section) -> list[str]:
     """Return a line for each failure and each missing system."""
     return [
-        f"{cell.label}, N = {cell.nodes}, {cell.outcome}: {problem}"
-        for cell in section.cells
-        for problem in cell.problems()
+        f"{cell.label}, N = {cell.nodes}, {problem}" for cell in section.cells for problem in cell.problems()
     ]
 
 
@@ -87,7 +85,7 @@ def _title(section: Section) -> str:
     run = section.cells[0].runs[0]
     if run.spread and experiment in START:
         title = title.replace("at once", f"within {run.spread:g} s")
-    return run.layout.annotate(title)
+    return section.qualify(run.layout.annotate(title))
 
 
 def _exhibits(found: Sequence[Section]) -> list[Exhibit]:

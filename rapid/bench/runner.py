@@ -17,20 +17,19 @@ from rapid.bench.deployment import HostError
 from rapid.bench.embedded.settings import describe_member, slow_settings
 from rapid.bench.experiments import EXPERIMENTS, NOISE
 from rapid.bench.group_trial import GroupTrial
-from rapid.bench.origin import BEFORE, Origin
+from rapid.bench.origin import BEFORE, LIMIT, Origin
 from rapid.bench.peers import named
 from rapid.bench.prediction import Prediction
 from rapid.bench.progress import Progress
-from rapid.bench.runs import OWN_SYSTEMS, Run, load
+from rapid.bench.runs import OWN_SYSTEMS, Run, load, read_defaults
 from rapid.bench.store import FAILED, INTERRUPTED, MISSING, OK, SPOILED, Plan, Reported, Store
+from rapid.bench.sweep import name_deviation
 from rapid.bench.testbed import LocalTestbed, Testbed
 from rapid.bench.trial import Trial
 from rapid.bench.virtual import MODELS, SIMULATED
 from rapid.errors import RapidError
 from rapid.settings import Settings
 
-LIMIT = 120.0
-"""The default seconds for a step. They are slowed like the timers."""
 MODELLED = "modelled"
 """Counts the predictions, whatever their outcome: a predicted failure is not a failed run."""
 STORED = "already stored"
@@ -60,9 +59,9 @@ def run_plans(
     current run and stores its measurements so far.
     """
     plans = list(plans)
-    origins = [testbed.origin, *([baseline.testbed.origin] if baseline else [])]
-    finished = {plan for origin in origins if resume for plan in _finished(store, origin).values()}
-    pending = [plan for plan in plans if _sorted(plan) not in finished]
+    origins = {False: testbed.origin} | ({True: baseline.testbed.origin} if baseline else {})
+    finished = {plan for origin in origins.values() if resume for plan in _finished(store, origin).values()}
+    pending = [plan for plan in plans if _normalize(plan, origins[plan.is_baseline]) not in finished]
     outcomes = +Counter({STORED: len(plans) - len(pending)})
     with Progress(len(pending)) as progress:
         for plan in pending:
@@ -81,7 +80,7 @@ def load_results(
     """Return the runs of a session and, with ``resume``, the stored runs that it skipped."""
     keys = {key for (key,) in store.rows("select id from runs where session = ?", session)}
     if resume:
-        asked = set(map(_sorted, plans))
+        asked = {_normalize(plan, origin) for plan in plans}
         keys |= {key for key, plan in _finished(store, origin).items() if plan in asked}
     return list(load(store, keys))
 
@@ -91,30 +90,32 @@ def _finished(store: Store, origin: Origin) -> dict[int, Plan]:
 
     A failed run is a result: repeating it until it succeeds would bias the figures.
     """
-    sessions = {key for key, other in store.origins().items() if _conditions(other) == _conditions(origin)}
-    finished = {}
+    origins, finished = store.origins(), {}
     for record in store.records(
-        "select id, session, sources, experiment, system, version, nodes, number, options, variant from runs"
-        " where outcome in (?, ?)",
+        "select id, session, sources, experiment, system, version, nodes, number, variant, options, changes"
+        " from runs where outcome in (?, ?)",
         OK,
         FAILED,
     ):
         key, session, sources = (record.pop(name) for name in ("id", "session", "sources"))
+        record |= {name: tuple(json.loads(record[name]).items()) for name in ("options", "changes")}
+        plan = Plan(is_baseline=origin.side == BEFORE, **record)
         # the package may have been edited while the session ran
-        is_same_code = record["system"] not in OWN_SYSTEMS or sources in (None, origin.sources)
-        if session in sessions and is_same_code:
-            options = tuple(json.loads(record.pop("options")).items())
-            finished[key] = _sorted(Plan(options=options, is_baseline=origin.side == BEFORE, **record))
+        is_same_code = plan.system not in OWN_SYSTEMS or sources in (None, origin.sources)
+        if is_same_code and _conditions(origins[session], plan) == _conditions(origin, plan):
+            finished[key] = _normalize(plan, origin)
     return finished
 
 
-def _conditions(origin: Origin) -> tuple[object, ...]:
-    return origin.code, origin.sources, origin.side, origin.other_code, origin.circumstances
+def _conditions(origin: Origin, plan: Plan) -> tuple[object, ...]:
+    circumstances = origin.find_circumstances(plan.layout.slow)
+    return origin.code, origin.sources, origin.side, origin.other_code, circumstances
 
 
-def _sorted(plan: Plan) -> Plan:
-    """Return a plan as it is compared with stored ones. Its variant names its changes."""
-    return replace(plan, options=tuple(sorted(plan.options)), changes=())
+def _normalize(plan: Plan, origin: Origin) -> Plan:
+    """Return a plan as it is compared with stored ones: by the values in effect, however they were given."""
+    variant = name_deviation(plan.variant, dict(plan.changes), read_defaults(origin, plan.system))
+    return replace(plan, options=tuple(sorted(plan.options)), variant=variant, changes=())
 
 
 def _execute(

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 from rapid.bench.layout import Layout
-from rapid.bench.origin import Origin
+from rapid.bench.origin import Circumstances, Origin
 from rapid.bench.peers import PEERS
 from rapid.bench.store import FAILED, OK, Store
+from rapid.bench.sweep import name_deviation
 from rapid.bench.trial import SERVER
 from rapid.bench.virtual import CAVEATS
 
@@ -90,6 +92,17 @@ class Run:
         return " ".join(filter(None, (self.system, self.version * with_version, self.variant, side)))
 
     @property
+    def deviation(self) -> str:
+        """Its variant without the defaults. Runs with equal settings have the same, whatever their labels."""
+        defaults = read_defaults(self.origin, self.system)
+        return name_deviation(self.variant, json.loads(self.changes), defaults)
+
+    @property
+    def circumstances(self) -> Circumstances:
+        """The conditions that have nothing to do with the code."""
+        return self.origin.find_circumstances(self.layout.slow)
+
+    @property
     def layout(self) -> Layout:
         """How its members shared processes, and how much they were slowed."""
         return Layout.of(json.loads(self.options))
@@ -120,6 +133,11 @@ class Run:
     def sizes(self, after: float) -> set[int]:
         """Return all view sizes that any member reported from ``after`` on."""
         return {size for process in self.members() for at, size in process.views if at >= after}
+
+
+def read_defaults(origin: Origin, system: str) -> dict[str, Any]:
+    """Return the default settings of a system. Those of releases and other libraries are not recorded."""
+    return dict(json.loads(origin.settings)) if system in OWN_SYSTEMS else {}
 
 
 def load(store: Store, only: Container[int] | None = None) -> Iterator[Run]:

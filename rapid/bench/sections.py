@@ -5,16 +5,19 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from rapid.bench.experiments import START
+from rapid.bench.layout import Layout
 from rapid.bench.origin import Circumstances
-from rapid.bench.phases import split_sequences
+from rapid.bench.phases import name_outcome, split_sequences
 from rapid.bench.results import TIMES, Values, compute_values, is_disturbed
 from rapid.bench.runs import Run, Time
 from rapid.bench.store import FAILED, MISSING, OK, SPOILED
 from rapid.bench.virtual import CAVEATS
+
+_WORDING = {repr(KeyboardInterrupt()): "stopped by Ctrl-C or a signal"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +38,20 @@ class Conditions:
         commit = "several commits" if self.code is None else f"commit {self.code}"
         return {"code": commit, **self.circumstances.describe(), "options": options}
 
+    def distinguish(self, everyone: Iterable[Conditions]) -> str:
+        """Return the conditions that set these apart from others with the same experiment and layout."""
+        alike = [set(other._itemize()) for other in everyone if other._case == self._case]
+        return "; ".join(text for text in self._itemize() if any(text not in other for other in alike))
+
+    @property
+    def _case(self) -> tuple[str, Layout]:
+        return self.experiment, Layout.of(json.loads(self.options))
+
+    def _itemize(self) -> list[str]:
+        texts = self.describe()
+        options = texts.pop("options").split(", ")
+        return list(filter(None, (*texts.values(), *options)))
+
     def __str__(self) -> str:
         return "; ".join(filter(None, self.describe().values()))
 
@@ -42,7 +59,9 @@ class Conditions:
 class Cell:
     """All runs of one series at one size. ``suffix`` tells it from series that would have the same label."""
 
-    def __init__(self, runs: Sequence[Run], suffix: str = "") -> None:
+    def __init__(self, runs: Sequence[Run], suffix: str = "", distinction: str = "") -> None:
+        self.distinction = distinction
+        """The conditions in which its section differs from others that look the same."""
         self.name = runs[0].describe() + suffix
         self.label = runs[0].describe(with_version=True) + suffix
         self.nodes = runs[0].nodes
@@ -50,10 +69,10 @@ class Cell:
         self.counted = [run for run in runs if run.counts]
         """Runs that were neither missing nor interrupted."""
         self.successful = [run for run in runs if run.outcome == OK]
-        outcomes = Counter(run.outcome for run in runs)
+        outcomes = Counter(map(name_outcome, runs))
         self.failed, self._spoiled = outcomes[FAILED], outcomes[SPOILED]
         self.outcome = ", ".join(
-            outcome if outcome == MISSING else f"{count}" if outcome == OK else f"{count} {outcome}"
+            _format_count(count, outcome)
             for outcome, count in sorted(outcomes.items(), key=lambda item: item[0] != OK)
         )
         """The number of runs by outcome, as text."""
@@ -103,8 +122,12 @@ class Cell:
         return [values[name] for values in self.values if name in values]
 
     def problems(self) -> list[str]:
-        """Return the distinct reasons why runs failed or were missing."""
-        return list(dict.fromkeys(run.problem for run in self.runs if run.problem))
+        """Return each reason why runs did not succeed, after the number and the outcome of those runs."""
+        found = Counter((name_outcome(run), run.problem) for run in self.runs if run.problem)
+        return [
+            f"{_format_count(count, outcome)}: {_WORDING.get(problem, problem)}"
+            for (outcome, problem), count in found.items()
+        ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +142,10 @@ class Section:
         """The experiment, and whether it is a warm bootstrap. A cold one has that in its name."""
         experiment = self.conditions.experiment
         return f"{experiment} ({START[experiment]})" if experiment == "bootstrap" else experiment
+
+    def qualify(self, title: str) -> str:
+        """Return a title with the conditions in which this section differs from others that look the same."""
+        return "; ".join(filter(None, (title, self.cells[0].distinction)))
 
     def columns(self) -> list[str]:
         """Return the names of all results, in order."""
@@ -147,23 +174,39 @@ class Section:
 
 def sections(runs: Iterable[Run], *, compare_commits: bool) -> list[Section]:
     """Group the runs into sections, ordered by their first runs."""
-    found: dict[Conditions, dict[tuple[str, str], list[Run]]] = {}
+    found: dict[Conditions, list[Run]] = {}
     for run in split_sequences(runs):
-        origin = run.origin
-        code = None if compare_commits else origin.pair or origin.code
-        conditions = Conditions(run.experiment, code, origin.circumstances, run.options)
-        suffix = f" ({origin.code})" if compare_commits and not (origin.side and run.is_own) else ""
-        found.setdefault(conditions, {}).setdefault((run.describe(with_version=True), suffix), []).append(run)
+        code = None if compare_commits else run.origin.pair or run.origin.code
+        found.setdefault(Conditions(run.experiment, code, run.circumstances, run.options), []).append(run)
     return [
-        Section(
-            conditions,
-            sorted(
-                (cell for (_, suffix), alike in series.items() for cell in _make_cells(alike, suffix)),
-                key=lambda cell: cell.nodes,
-            ),
-        )
-        for conditions, series in found.items()
+        _make_section(conditions, own, conditions.distinguish(found)) for conditions, own in found.items()
     ]
+
+
+def _make_section(conditions: Conditions, runs: Sequence[Run], distinction: str) -> Section:
+    series: dict[tuple[str, str], list[Run]] = {}
+    for run in _unify_labels(runs):
+        needs_code = conditions.code is None and not (run.origin.side and run.is_own)
+        suffix = f" ({run.origin.code})" * needs_code
+        series.setdefault((run.describe(with_version=True), suffix), []).append(run)
+    cells = (cell for (_, end), alike in series.items() for cell in _make_cells(alike, end, distinction))
+    return Section(conditions, sorted(cells, key=lambda cell: cell.nodes))
+
+
+def _unify_labels(runs: Sequence[Run]) -> Iterator[Run]:
+    """Give runs with equal settings the longest of their labels, so that they form one series."""
+
+    def identify(run: Run) -> tuple[object, ...]:
+        return run.is_own, run.origin.settings, run.deviation
+
+    models = {identify(run): run for run in sorted(runs, key=lambda run: len(run.variant))}
+    for run in runs:
+        model = models[identify(run)]
+        yield replace(run, variant=model.variant, changes=model.changes)
+
+
+def _format_count(count: int, outcome: str) -> str:
+    return outcome if outcome == MISSING else f"{count}" if outcome == OK else f"{count} {outcome}"
 
 
 def tell_apart(found: Sequence[Section]) -> list[str]:
@@ -182,7 +225,7 @@ def list_caveats(cells: Iterable[Cell]) -> list[str]:
     return list(dict.fromkeys(CAVEATS[system] for system in systems if system in CAVEATS))
 
 
-def _make_cells(runs: Sequence[Run], suffix: str) -> Iterator[Cell]:
+def _make_cells(runs: Sequence[Run], suffix: str, distinction: str) -> Iterator[Cell]:
     """Divide runs with the same label by their size, and by what their members reported to run."""
     reports = [_read_report(run) if run.settings or run.outcome == OK else None for run in runs]
     known = [report for report in reports if report is not None] or [{}]
@@ -196,7 +239,7 @@ def _make_cells(runs: Sequence[Run], suffix: str) -> Iterator[Cell]:
         apart = " ".join(f"{name}={current[name]}" for name in differing if name in current)
         mark = f" [{apart or 'not reported'}]" if differing else ""
         cells.setdefault((suffix + mark, run.nodes), []).append(run)
-    return (Cell(alike, mark) for (mark, _), alike in cells.items())
+    return (Cell(alike, mark, distinction) for (mark, _), alike in cells.items())
 
 
 def _read_report(run: Run) -> dict[str, object]:

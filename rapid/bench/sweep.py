@@ -27,6 +27,18 @@ class Variant:
         return " ".join(f"{name}={value:.15g}" for name, value in self.changes.items())
 
 
+def name_deviation(label: str, changes: Changes, defaults: Changes) -> str:
+    """Return a variant's label without the settings that have their default values.
+
+    A label that does not list ``changes``, such as a script's, stays as it is.
+    """
+    if label != str(Variant(changes)):
+        return label
+    # unless it is varied, the harness derives join_timeout from its limit
+    kept = {name: one for name, one in changes.items() if one != defaults.get(name) or name == "join_timeout"}
+    return str(Variant(kept))
+
+
 def parse_axis(text: str) -> list[Changes]:
     """Return the alternatives in one ``--vary``. Raises ValueError, which names the cause."""
     left, equals, right = text.partition("=")

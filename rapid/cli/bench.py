@@ -75,7 +75,9 @@ def configure(parser: argparse.ArgumentParser) -> None:
     exporter.add_argument(
         "--out", type=Path, metavar="FILE", help="where to write (default: standard output)"
     )
-    exporter.add_argument("--format", choices=export.FORMATS, help="(default: json for FILE.json, else csv)")
+    exporter.add_argument(
+        "--format", choices=export.FORMATS, help="(default: the suffix of FILE, or csv without one)"
+    )
     exporter.set_defaults(action=_export)
     calibrate = commands.add_parser(
         "calibrate",
@@ -136,8 +138,12 @@ def _export(args: argparse.Namespace) -> int:
         raise RapidError(f"--out {args.out} is the file of results; name another file")
     if not (rows := export.list_rows(_runs(args.db))):
         raise RapidError("no run is stored; make some with 'rapid bench run'")
-    is_json = args.out is not None and args.out.suffix.lower() == ".json"
-    content = export.encode(rows, args.format or ("json" if is_json else "csv"))
+    kind = args.format or (args.out and args.out.suffix[1:].lower()) or "csv"
+    if kind not in export.FORMATS:
+        raise RapidError(
+            f"--out {args.out}: cannot write {kind}; name a .csv or .json file, or give --format"
+        )
+    content = export.encode(rows, kind)
     if args.out is None:
         sys.stdout.buffer.write(content)
         return 0

@@ -21,9 +21,11 @@ from rapid.bench.environment import LOG_LEVEL, list_ignored
 from rapid.bench.experiments import ANY_LAYOUT, COLD, EXPERIMENTS, FORMING, GROUPS
 from rapid.bench.layout import Layout
 from rapid.bench.matrix import PAUSES, Matrix
+from rapid.bench.origin import LIMIT
 from rapid.bench.overview import format_results, warn_of_others
 from rapid.bench.peers import PEERS, Peer, named
-from rapid.bench.runner import LIMIT, Baseline, load_results, run_plans
+from rapid.bench.progress import show
+from rapid.bench.runner import Baseline, load_results, run_plans
 from rapid.bench.runs import Run
 from rapid.bench.sections import sections
 from rapid.bench.store import FAILED, MISSING, SPOILED, Store
@@ -88,8 +90,8 @@ def configure(parser: argparse.ArgumentParser) -> None:
         type=_sizes,
         default=(),
         metavar="N,...",
-        help="sizes of additional simulated clusters, such as 100,1000,10000; for bootstrap and crash,"
-        " in virtual time in which computing is free (default: none)",
+        help="sizes of additional simulated clusters, such as 100,1000,10000; for bootstrap, crash and"
+        " freeze, also on a shared cluster, in virtual time in which computing is free (default: none)",
     )
     add(
         "--db",
@@ -214,9 +216,11 @@ def _run(args: argparse.Namespace) -> int:
     if args.inventory is None:
         real = (plan for plan in asked.plans() if any(plan.system == peer.name for peer in args.peers))
         for line in dict.fromkeys(capacity.require_room(plan, machine) for plan in real):
-            print(line, file=sys.stderr)
+            show(line, sys.stderr)
         capacity.allow_all_descriptors()
     _warn_of_surroundings(args)
+    for warning in asked.list_warnings():
+        _warn(warning)
     for number in (signal.SIGTERM, signal.SIGHUP):
         # handled like Ctrl-C, after which the current run is stored
         signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
@@ -252,9 +256,9 @@ def _run(args: argparse.Namespace) -> int:
     failed = sum(run.outcome in (FAILED, SPOILED) and run.system not in MODELS.values() for run in runs)
     earlier = failed - outcomes.get(FAILED, 0) - outcomes.get(SPOILED, 0)
     counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.items())
-    print(f"{counts} in {args.db}" + f"; {earlier} of the stored runs failed" * bool(earlier))
+    show(f"{counts} in {args.db}" + f"; {earlier} of the stored runs failed" * bool(earlier), sys.stdout)
     for name, problem in testbed.missing.items():
-        print(f"{MISSING}: {name}: {problem}", file=sys.stderr)
+        show(f"{MISSING}: {name}: {problem}", sys.stderr)
     return 1 if failed else 0
 
 
@@ -362,13 +366,13 @@ def _choose_layout(
 def _print_results(runs: Sequence[Run]) -> None:
     found = sections(runs, compare_commits=False)
     if text := format_results(found):
-        print(f"\n{text}\n", flush=True)
+        show(f"\n{text}\n", sys.stdout)
     if warning := warn_of_others(found):
         _warn(warning)
 
 
 def _warn(text: str) -> None:
-    print(f"rapid bench: warning: {text}", file=sys.stderr)
+    show(f"rapid bench: warning: {text}", sys.stderr)
 
 
 def _experiments(asked: Sequence[str], *, cold: bool) -> list[str]:
