@@ -15,7 +15,7 @@ from rapid.bench.meter import measure
 from rapid.bench.namespaces import SHARED
 from rapid.bench.peers import Peer, build, named
 from rapid.bench.progress import Progress
-from rapid.bench.simulated import SYSTEM
+from rapid.bench.virtual import SIMULATED
 from tests.support.processes import ROOT, run_python
 
 pytestmark = pytest.mark.linux
@@ -93,8 +93,8 @@ def test_the_systems_take_turns_and_the_simulated_come_last() -> None:
         ("kinship", 9, 1),
         ("rapid", 9, 2),
         ("kinship", 9, 2),
-        (SYSTEM, 100, 1),
-        (SYSTEM, 100, 2),
+        (SIMULATED, 100, 1),
+        (SIMULATED, 100, 2),
     ]
 
 
