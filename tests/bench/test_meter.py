@@ -87,12 +87,12 @@ def test_the_systems_take_turns_and_the_simulated_come_last() -> None:
     assert runs == [
         ("rapid", 5, 1),
         ("kinship", 5, 1),
-        ("rapid", 5, 2),
         ("kinship", 5, 2),
+        ("rapid", 5, 2),
         ("rapid", 9, 1),
         ("kinship", 9, 1),
-        ("rapid", 9, 2),
         ("kinship", 9, 2),
+        ("rapid", 9, 2),
         (SIMULATED, 100, 1),
         (SIMULATED, 100, 2),
     ]
