@@ -51,14 +51,14 @@ class StallWatch:
         self._warned_at = -inf
         self.pause = Stall(-inf, 0.0, is_gil=False)
         """The last time at which a check was late, by the member's clock. It includes a machine's sleep."""
-        if self._gil is not None and not self._shares_gil:
-            self._gil.objectors.add(self)
+        if self._gil is not None:
+            self._gil.members[self] = options.share_gil
 
     def stop(self) -> None:
         """Take no further part in the process's measurements."""
         self._final = self.counts()
         if self._gil is not None:
-            self._gil.objectors.discard(self)
+            self._gil.members.pop(self, None)
 
     def counts(self) -> Counter[str]:
         """Return the process's waits for the GIL during the life of this member."""
@@ -141,7 +141,7 @@ class StallWatch:
     def _find_obstacle(self) -> str | None:
         """Return why the library leaves the switch interval alone, if it does."""
         assert self._gil is not None, "it has measured the wait"
-        if self._gil.objectors:
+        if not self._gil.may_switch:
             return "set share_gil=True on all members of this process"
         if self._gil.patience.is_application_set:
             return "remove the call of sys.setswitchinterval(), so that the library can choose the interval"
@@ -155,9 +155,8 @@ class StallWatch:
             gil.read(monotonic())
         else:
             gil.step_aside()
-        since, stalls = monotonic() - within, gil.meter.stalls.copy()
-        # the import of gRPC on a loaded machine looks like a pause, and ends when the member begins
-        return [one for one in stalls if one.ended_at > max(since, self._began_at + one.seconds / 2)]
+        since = max(monotonic() - within, self._began_at)
+        return [stall for stall in gil.meter.stalls.copy() if stall.ended_at > since]
 
     def guard_renewals(self, lease: LeaseClient) -> None:
         """Have the calling event loop step aside for the library's thread whenever a renewal is overdue.

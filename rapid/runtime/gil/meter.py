@@ -6,7 +6,6 @@ wake-ups. A thread that is suspended, or waits for a processor, has none.
 
 from __future__ import annotations
 
-import resource
 import sys
 import threading
 from collections import deque
@@ -15,6 +14,9 @@ from time import monotonic
 from typing import NamedTuple
 
 from rapid.runtime.stalls import Stall
+
+if sys.platform == "linux":
+    import resource
 
 STALL = 0.05
 """The shortest delay, in seconds, that is recorded as a stall."""
@@ -61,20 +63,19 @@ class Meter:
         timer slack beyond the usual one.
         """
         before, usage = self._usage, resource.getrusage(resource.RUSAGE_THREAD)
-        wakeups, elapsed = usage.ru_nvcsw - before.ru_nvcsw - (may_have_slept > 0), now - self._read_at
+        wakeups = usage.ru_nvcsw - before.ru_nvcsw - (may_have_slept > 0)
+        idle = now - self._read_at - (usage.ru_utime + usage.ru_stime - before.ru_utime - before.ru_stime)
         self._usage, self._read_at = usage, now
-        wait, late = NO_WAIT, elapsed - may_have_slept
+        wait, late = NO_WAIT, idle - may_have_slept
         if wakeups > 0:
-            span, timed = max(0.0, elapsed - slept), wakeups * (sys.getswitchinterval() + slack + TIMER_SLACK)
+            span, timed = max(0.0, idle - slept), wakeups * (sys.getswitchinterval() + slack + TIMER_SLACK)
             seconds = max(min(span, timed), min(late, SLOWEST_WAKEUP * timed))
             wait = Wait(seconds, span / max(1, wakeups - STRAY_WAKEUPS))
-            self.waited += wait.seconds
-            if wait.seconds >= STALL:
-                self.stalls.append(Stall(now, wait.seconds, is_gil=True))
-        if (late := late - wait.seconds) >= STALL:
-            worked = usage.ru_utime + usage.ru_stime - before.ru_utime - before.ru_stime
-            if late - worked >= STALL:
-                self.stalls.append(Stall(now, late - worked, is_gil=False))
+            self.waited += seconds
+            if seconds >= STALL:
+                self.stalls.append(Stall(now, seconds, is_gil=True))
+        if (paused := late - wait.seconds) >= STALL:
+            self.stalls.append(Stall(now, paused, is_gil=False))
         return wait
 
     def count_waiters(self, now: float, during: float = inf) -> float:

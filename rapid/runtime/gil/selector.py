@@ -46,8 +46,8 @@ class GilSelector(selectors.DefaultSelector):
     def __init__(self) -> None:
         super().__init__()
         self.meter, self.patience = Meter(), Patience()
-        self.objectors: set[object] = set()
-        """The members that forbid a change of the switch interval."""
+        self.members: dict[object, bool] = {}
+        """The members on this loop, each with whether it allows a change of the switch interval."""
         self.starvations = 0
         self.signals = WeakSet[socket.socket]()
         """The sockets through which gRPC and other threads wake the loop."""
@@ -66,6 +66,11 @@ class GilSelector(selectors.DefaultSelector):
     def is_starved(self) -> bool:
         return self._review_at < inf
 
+    @property
+    def may_switch(self) -> bool:
+        """Whether all members allow a change of the switch interval."""
+        return all(self.members.copy().values())
+
     def prepare(self) -> None:
         """Load ctypes, which would slow a member's start, and takes long during a stall. Thread-safe."""
         if self._calls is None and (calls := _load_system_calls()) is not None:
@@ -81,6 +86,8 @@ class GilSelector(selectors.DefaultSelector):
                 return ready
         elif not limit:
             return super().select(0)
+        if not self.members:  # the import of gRPC waits for other things than the GIL
+            self.meter.restart()
         began = monotonic()
         self._due = began + limit
         ready = super().select(timeout)
@@ -98,12 +105,12 @@ class GilSelector(selectors.DefaultSelector):
             # the first stall may be all that the load has lasted
             waiters = self.meter.count_waiters(now, inf if self.is_starved else wait.seconds)
             if is_stall and self._calls is None:  # the import is quicker with the right interval
-                self.patience.adjust(wait.step, waiters, may_switch=not self.objectors)
+                self.patience.adjust(wait.step, waiters, may_switch=self.may_switch)
                 self.prepare()
             if is_stall:
                 self._starve(now)
             if self.is_starved:
-                self.patience.adjust(wait.step if is_stall else inf, waiters, may_switch=not self.objectors)
+                self.patience.adjust(wait.step if is_stall else inf, waiters, may_switch=self.may_switch)
         if self._review_at < inf and may_have_slept:
             self._linger = LINGER * min(sys.getswitchinterval(), STALL) * is_stall
             self._balance += 1 if wait.seconds else -1

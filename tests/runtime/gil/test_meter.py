@@ -34,4 +34,4 @@ def test_a_suspension_has_no_wake_ups(monkeypatch):
 
 
 def test_own_work_is_no_stall(monkeypatch):
-    assert read(monkeypatch, late=2, wakeups=0, worked=2.0) == []
+    assert read(monkeypatch, late=2, wakeups=20, worked=2.0) == []
