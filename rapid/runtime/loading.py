@@ -33,6 +33,8 @@ async def loaded(module: str) -> AsyncIterator[None]:
         except BaseException as error:
             lost(error)
         else:
+            if (gil := getattr(asyncio.get_running_loop(), "gil", None)) is not None:
+                gil.meter.restart()  # the import was neither a pause nor a wait for the GIL
             done.set_result(None)
 
     found = environment().library_loop()

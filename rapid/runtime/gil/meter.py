@@ -9,13 +9,14 @@ from __future__ import annotations
 import sys
 import threading
 from collections import deque
+from contextlib import suppress
 from math import inf
 from time import monotonic
 from typing import NamedTuple
 
 from rapid.runtime.stalls import Stall
 
-if sys.platform == "linux":
+with suppress(ImportError):  # Windows, where no meter is made
     import resource
 
 STALL = 0.05
@@ -25,6 +26,8 @@ TIMER_SLACK = 0.0001
 """Seconds by which the kernel prolongs each timed wait."""
 SLOWEST_WAKEUP = 5
 """The factor by which a loaded machine may prolong each timed wait. A longer delay is no wait for the GIL."""
+WAKEUPS_OF_WORK = 50
+"""The wake-ups that the thread's own work may have between two sleeps, as when gRPC starts its threads."""
 STRAY_WAKEUPS = 5
 """The wake-ups in one reading that may have other causes, such as a mutex."""
 
@@ -67,7 +70,7 @@ class Meter:
         idle = now - self._read_at - (usage.ru_utime + usage.ru_stime - before.ru_utime - before.ru_stime)
         self._usage, self._read_at = usage, now
         wait, late = NO_WAIT, idle - may_have_slept
-        if wakeups > 0:
+        if wakeups > (0 if may_have_slept else WAKEUPS_OF_WORK):
             span, timed = max(0.0, idle - slept), wakeups * (sys.getswitchinterval() + slack + TIMER_SLACK)
             seconds = max(min(span, timed), min(late, SLOWEST_WAKEUP * timed))
             wait = Wait(seconds, span / max(1, wakeups - STRAY_WAKEUPS))

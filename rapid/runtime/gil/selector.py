@@ -79,16 +79,13 @@ class GilSelector(selectors.DefaultSelector):
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         limit = inf if timeout is None else max(timeout, 0.0)
         ready: list[tuple[selectors.SelectorKey, int]]
+        if (began := monotonic()) > self._due:  # it has not slept for a while
+            self.read(began)
         if self._review_at < inf and self._calls is not None:
             if (ready := self._calls.poll(self.get_map(), min(limit, self._linger))) or limit <= self._linger:
-                if (now := monotonic()) > self._due:  # it has not slept for a while
-                    self.read(now)
                 return ready
         elif not limit:
             return super().select(0)
-        if not self.members:  # the import of gRPC waits for other things than the GIL
-            self.meter.restart()
-        began = monotonic()
         self._due = began + limit
         ready = super().select(timeout)
         now = monotonic()
