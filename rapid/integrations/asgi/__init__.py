@@ -24,7 +24,7 @@ from rapid.errors import (
     StateError,
     WireError,
 )
-from rapid.integrations.asgi.failures import report
+from rapid.integrations.asgi.failures import UnknownOutcomes, report
 from rapid.integrations.asgi.identity import claim, find_marks
 from rapid.integrations.asgi.keys import path_key, route_path
 from rapid.integrations.asgi.lifespan import OwnLifespan, lacks_lifespan
@@ -32,7 +32,6 @@ from rapid.integrations.asgi.messages import (
     EVENT_STREAM,
     NOT_EXECUTED,
     STREAM,
-    UNKNOWN,
     Application,
     Message,
     Receive,
@@ -40,6 +39,7 @@ from rapid.integrations.asgi.messages import (
     Send,
     announced_size,
     encode_request,
+    encode_unknown,
     header,
     read_body,
     replay_response,
@@ -69,6 +69,7 @@ __all__ = ["ShardMiddleware", "accepts_events"]
 
 _BODY_LIMIT = 63 * 1024 * 1024
 """A call carries 64 MiB, headers included."""
+_UNFINISHED = encode_unknown()
 _FIRST_PAUSE, _LONGEST_PAUSE = 0.02, 0.25
 """Seconds between the attempts to reach the owner of a WebSocket or a stream."""
 
@@ -110,8 +111,8 @@ class ShardMiddleware:
 
     The application's lifespan must put a started :class:`rapid.Cluster` in its state as ``rapid_cluster``, as
     :func:`rapid.integrations.fastapi.lifespan` does. A replica owns shards only after its start-up, and hands
-    them off before its shutdown. Add this middleware last: only the HTTP request travels to the owner, not
-    what outer middleware has put in its scope.
+    them off before its shutdown. Add this middleware after any whose results the endpoints need: only the
+    HTTP request travels to the owner, not the state or the context variables that outer middleware has set.
 
     A request with a key runs under the owner's lease, and finds ``shard`` and ``fencing_token`` in
     ``request.state``. Every request finds the context of :func:`rapid.shards` there as ``shards``. Responses
@@ -206,6 +207,7 @@ class ShardMiddleware:
         self._lifespan: Scope = {}
         self._block: Any = None
         self._has_warned = self._has_warned_of_events = False
+        self._unknown = UnknownOutcomes()
         self._own_lifespan: OwnLifespan | None = None
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -319,7 +321,7 @@ class ShardMiddleware:
         trace = self._find_trace(scope)
         # the owner watches this tunnel if its application asks whether the client is still there
         tunnel = self._tunnels.open(environment().random.getrandbits(64))
-        client = Client(scope, receive, send, self._body_limit)
+        client = Client(scope, receive, send, self._body_limit, self._unknown)
         waiting = self._owner.waiting[tunnel.id] = Waiting(client.send, trace)
         tunnel.on_end = waiting.gone.set
         watching: list[asyncio.Task[None]] = []
@@ -350,26 +352,28 @@ class ShardMiddleware:
         except NotExecuted:
             # the reasons name addresses of members, which clients must not learn
             await respond(scope, send, 503, "The request was not executed; retry it.", NOT_EXECUTED)
-        except OutcomeUnknown:
+        except OutcomeUnknown as error:
             self._warn_of_events(scope)
-            await respond(scope, send, 504, "The request may have been executed.", UNKNOWN)
+            await client.answer_unknown(str(error))
         except HandlerError as error:  # the owner runs an older release
             report(error, scope)
             await respond(scope, send, 500, "Internal Server Error")
         else:
-            await self._replay(response, waiting, scope, send)
+            await self._replay(response, waiting, client, send)
         if waiting.error is not None:
-            scope.update(waiting.scope)
+            waiting.restore(scope)
             raise waiting.error
 
-    async def _replay(self, response: bytes, waiting: Waiting, scope: Scope, send: Send) -> None:
+    async def _replay(self, response: bytes, waiting: Waiting, client: Client, send: Send) -> None:
         if waiting.error is not None and not response:
             return  # the layers around this middleware answer the exception
+        if response == _UNFINISHED and not client.is_gone:
+            self._unknown.report(client.scope, "the owner has given up the request")
         try:
             await replay_response(response, send)
         except WireError:
             self._services.count("malformed:call")
-            await respond(scope, send, 504, "The request may have been executed.", UNKNOWN)
+            await client.answer_unknown("the owner's response is malformed")
 
     async def _pass_stream(self, client: Client, tunnel: Tunnel, waiting: Waiting, at: bytes) -> None:
         """Pass on a response that has become a stream on the member at this address."""
@@ -379,7 +383,12 @@ class ShardMiddleware:
                 await asyncio.wait([task])
             finally:
                 task.cancel()
-            await client.finish(check_end(task))
+            try:
+                how = check_end(task)
+            except Exception:
+                waiting.restore(client.scope)
+                raise
+            await client.finish(how)
             return
         if owner := next(
             (one for one in self._cluster.view.members if str(one.endpoint).encode() == at), None
@@ -391,7 +400,10 @@ class ShardMiddleware:
 
     async def _connect(self, shard: Any, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve a WebSocket or a stream here, forward it or redirect it, once its shard has an owner."""
-        client, loop = Client(scope, receive, send, self._body_limit), asyncio.get_running_loop()
+        client, loop = (
+            Client(scope, receive, send, self._body_limit, self._unknown),
+            asyncio.get_running_loop(),
+        )
         deadline, pause = loop.time() + self._timeout, _FIRST_PAUSE
         is_ordinary, trace = self._accepts_events(scope), self._find_trace(scope)
         while (left := deadline - loop.time()) > 0:
@@ -427,6 +439,7 @@ class ShardMiddleware:
         try:
             how = await self._owner.connect(shard, client.scope, client.receive, client.send, trace)
         except Exception:
+            trace.restore_variables()
             if client.scope["type"] == "websocket":  # each server would end it in a way of its own
                 with suppress(OSError, RuntimeError):  # the client may be gone
                     await client.finish(FAILED)

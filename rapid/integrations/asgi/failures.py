@@ -1,9 +1,11 @@
-"""Treats the exception of a forwarded request as the server and the framework treat that of any other."""
+"""Treats the exception of a forwarded request as that of any other, and explains each status 504."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import sys
+from math import inf
 from typing import Any, Protocol
 
 from rapid.integrations.asgi.messages import Application, Message, Receive, Scope, Send, respond
@@ -12,6 +14,8 @@ from rapid.log import LOGGER, log
 
 _SERVER_LOGGERS = ("uvicorn.error", "hypercorn.error")
 _CONSOLE = "console"
+_REPORT_INTERVAL = 10.0
+"""Seconds between two messages about status 504."""
 
 
 class Channel(Protocol):
@@ -44,8 +48,7 @@ async def serve_forwarded(
                 routine = error
                 return
             try:
-                if channel.can_answer:
-                    await _run_error_handler(error, scope, receive, send)
+                await run_error_handler(error, scope, receive, send if channel.can_answer else None)
             finally:
                 if channel.can_answer:
                     await respond(scope, send, 500, "Internal Server Error")
@@ -59,18 +62,48 @@ async def serve_forwarded(
     return routine
 
 
-async def _run_error_handler(error: Exception, scope: Scope, receive: Receive, send: Send) -> None:
-    """Have Starlette answer an exception, and raise it again. Its own layer is outside of all middleware."""
+async def run_error_handler(error: Exception, scope: Scope, receive: Receive, send: Send | None) -> None:
+    """Have Starlette handle an exception, and raise it again. Its own layer is outside of all middleware.
 
-    async def fail(scope: Scope, receive: Receive, send: Send) -> None:
+    Without ``send`` it is too late for an answer. The handler still runs, as it does in Starlette.
+    """
+
+    async def fail(scope: Scope, receive: Receive, inner_send: Send) -> None:
+        if send is None:
+            await inner_send({"type": "http.response.start"})  # so that the layer drops the handler's answer
         raise error
+
+    async def discard(message: Message) -> None:
+        pass
 
     app: Any = scope.get("app")
     kind: Any = getattr(sys.modules.get("starlette.applications"), "Starlette", ())
     if isinstance(app, kind):
         found = [handler for key, handler in app.exception_handlers.items() if key in (500, Exception)]
         layer = sys.modules["starlette.middleware.errors"].ServerErrorMiddleware
-        await layer(fail, handler=found[-1] if found else None, debug=app.debug)(scope, receive, send)
+        await layer(fail, handler=found[-1] if found else None, debug=app.debug)(
+            scope, receive, send or discard
+        )
+
+
+class UnknownOutcomes:
+    """Logs why requests get status 504, even where logging is not configured."""
+
+    def __init__(self) -> None:
+        self._reported_at = -inf
+
+    def report(self, scope: Scope, reason: str) -> None:
+        now = asyncio.get_running_loop().time()
+        if now >= self._reported_at + _REPORT_INTERVAL:
+            self._reported_at = now
+            log.report(
+                logging.WARNING,
+                "a sharded request got status 504",
+                path=scope["path"][:200],
+                reason=reason,
+                remedy="an owner cancels its requests when its lease lapses; if its warnings or its counter "
+                "lease_lapses show that, give it more CPU time or raise settings.lease",
+            )
 
 
 def report(error: BaseException, scope: Scope) -> None:

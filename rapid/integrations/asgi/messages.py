@@ -113,6 +113,11 @@ def encode_response(status: int, headers: Headers, body: bytes) -> bytes:
     return _encode({"status": status}, headers, body)
 
 
+def encode_unknown() -> bytes:
+    """Return the response to a request that its owner has begun and cannot finish."""
+    return encode_response(504, UNKNOWN, b"The request may have been executed.")
+
+
 async def replay_response(payload: bytes, send: Send) -> None:
     head, body = _decode(payload)
     await send({"type": "http.response.start", **head})

@@ -10,7 +10,7 @@ from typing import Any
 
 import rapid
 from rapid.errors import LeaseLost, NotExecuted, WireError
-from rapid.integrations.asgi.failures import report, serve_forwarded
+from rapid.integrations.asgi.failures import report, run_error_handler, serve_forwarded
 from rapid.integrations.asgi.messages import (
     STREAM,
     UNKNOWN,
@@ -21,6 +21,7 @@ from rapid.integrations.asgi.messages import (
     Send,
     decode_request,
     encode_response,
+    encode_unknown,
 )
 from rapid.integrations.asgi.responses import Recorder
 from rapid.integrations.asgi.streams import DONE, FAILED, MOVED, Remote
@@ -54,18 +55,31 @@ class Waiting:
     error: Exception | None = None
     """The application's exception, which the server's task raises as that of any request."""
     scope: Scope = field(default_factory=dict)
+    """The application's copy of the request's scope."""
     stream: asyncio.Task[Any] | None = None
     """The application's task, once its response has become a stream."""
     is_answered: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the call has returned. Until then its timeout may still answer the client."""
 
-    def fail(self, error: Exception, scope: Scope) -> None:
-        """Pass an exception to the server's task, or report it if that has given up."""
-        if self.is_answered.is_set():
+    async def fail(self, error: Exception, receive: Receive) -> None:
+        """Pass an exception to the server's task, or handle and report it if that has given up."""
+        if not self.is_answered.is_set():
+            self.error = error
+            return
+        self.trace.restore_variables()
+        try:
+            with self.trace.resume():
+                await run_error_handler(error, self.scope, receive, None)
+        except Exception as raised:  # the same one, unless the handler has failed
+            error = raised
+        finally:
             self.trace.record(error)
-            report(error, scope)
-        else:
-            self.error, self.scope = error, scope
+            report(error, self.scope)
+
+    def restore(self, scope: Scope) -> None:
+        """Give the server's task what the application has left for the handler of its exception."""
+        scope.update(self.scope)
+        self.trace.restore_variables()
 
     async def send_streamed(self, message: Message) -> None:
         await self.is_answered.wait()
@@ -227,7 +241,7 @@ class Owner:
                 if isinstance(error, LeaseLost) and not response.is_complete:
                     raise error  # the caller learns that the outcome is unknown
                 if caller.local is not None:
-                    caller.local.fail(error, scope)
+                    await caller.local.fail(error, response.receive)
                     return response.encode() if response.is_complete else b""
             return response.encode()
         finally:
@@ -251,6 +265,7 @@ class Owner:
 
         if caller.local is None:
             return await serve_forwarded(run, scope, response, caller.forwarding)
+        caller.local.scope = scope
         return await _serve_local(run, scope, response.receive, response.send, caller.local.trace)
 
     def _begin_stream(
@@ -263,7 +278,7 @@ class Owner:
             return encode_response(503, UNKNOWN, b"The owner serves too many streams.")
         tunnel = caller.open_tunnel() if caller.local is None else None
         if term is None or caller.gone.is_set():
-            return encode_response(504, UNKNOWN, b"The request may have been executed.")
+            return encode_unknown()
         term.add(task)
         if caller.local is not None:
             caller.local.stream = task
@@ -349,7 +364,8 @@ async def _serve_local(
     """Run a request of this member's own server in its trace, and return its exception."""
     with trace.resume():
         try:
-            await app(scope, receive, send)
+            with trace.keep_variables():
+                await app(scope, receive, send)
         except Exception as error:
             return error
     return None

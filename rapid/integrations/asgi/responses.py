@@ -11,10 +11,10 @@ from collections.abc import Awaitable, Callable
 from rapid.errors import LeaseLost, StateError
 from rapid.integrations.asgi.messages import (
     EVENT_STREAM,
-    UNKNOWN,
     Message,
     Send,
     encode_response,
+    encode_unknown,
     header,
 )
 
@@ -83,7 +83,7 @@ class Recorder:
         """Return the response, once the application has ended."""
         if self.is_complete:
             return encode_response(self.start["status"], self.start["headers"], bytes(self.body))
-        return encode_response(504, UNKNOWN, b"The request may have been executed.")
+        return encode_unknown()
 
     @property
     def _has_events(self) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from rapid.errors import LeaseLost, WireError
+from rapid.integrations.asgi.failures import UnknownOutcomes
 from rapid.integrations.asgi.messages import (
     DENIAL,
     EVENT_STREAM,
@@ -36,8 +37,11 @@ _PRIVATE_CODES = 3000
 class Client:
     """A client's connection. It limits the request's body, and ends properly when the application cannot."""
 
-    def __init__(self, scope: Scope, receive: Receive, send: Send, body_limit: int) -> None:
+    def __init__(
+        self, scope: Scope, receive: Receive, send: Send, body_limit: int, unknown: UnknownOutcomes
+    ) -> None:
         self.scope = scope
+        self._unknown = unknown
         self._receive = receive
         self._send = send
         self._body_limit = body_limit
@@ -86,13 +90,18 @@ class Client:
         elif not kind and how == FAILED:
             await respond(self.scope, self._send, 500, "Internal Server Error")
         elif not kind:  # also for a WebSocket: closing its handshake means 403, after which clients give up
-            await respond(self.scope, self._send, 504, "The request may have been executed.", UNKNOWN)
+            await self.answer_unknown("the owner has stopped serving the shard, or does not answer")
         elif is_open:  # also after a return, or daphne would leave it open
             with suppress(OSError, RuntimeError):  # the client has gone, and nobody has read of that
                 await self.close(*_CLOSES.get(how, (_SERVICE_RESTART, "the shard moved")))
         elif self._is_events and how != FAILED and last.get("more_body", kind == "http.response.start"):
             # clients of events reconnect; another response stays unfinished, so its client sees an error
             await self._send({"type": "http.response.body"})
+
+    async def answer_unknown(self, reason: str) -> None:
+        """Answer with status 504. The reason goes only to the log, because it may name members."""
+        self._unknown.report(self.scope, reason)
+        await respond(self.scope, self._send, 504, "The request may have been executed.", UNKNOWN)
 
     async def close(self, code: int, reason: str = "") -> None:
         """Close an accepted WebSocket with one of the standard codes."""

@@ -10,7 +10,9 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar, copy_context
 from importlib import import_module
+from traceback import walk_tb
 from typing import Any
 
 from rapid.integrations.asgi.messages import Application, Receive, Scope, Send
@@ -20,12 +22,13 @@ _SENTRY, _OPENTELEMETRY = "sentry", "opentelemetry"
 
 
 class Trace:
-    """The span and the scopes of the present request, on the replica that has received it."""
+    """The span, the scopes and the context variables of a request, on the replica that has received it."""
 
     def __init__(self) -> None:
         self.forwarding: dict[str, Any] = {}
         """The fields of the request with which :func:`continue_trace` goes on in another process."""
         carrier: dict[str, dict[str, str]] = {}
+        self._variables: dict[ContextVar[Any], object] = {}
         self._span: Any = None
         self._context: Any = None
         self._sentry = sentry = find_sentry()
@@ -70,12 +73,31 @@ class Trace:
                 stack.callback(context.detach, context.attach(self._context))
             yield
 
+    @contextmanager
+    def keep_variables(self) -> Iterator[None]:
+        """Remember the context variables that the application has set, if it raises."""
+        before = copy_context()
+        try:
+            yield
+        except Exception:
+            self._variables = {
+                variable: value
+                for variable, value in copy_context().items()
+                if variable not in before or before[variable] is not value
+            }
+            raise
+
+    def restore_variables(self) -> None:
+        """Set those variables on the task that handles the exception, as if the application had run on it."""
+        for variable, value in self._variables.items():
+            variable.set(value)
+
     def record(self, error: Exception) -> None:
         """Report an exception that has come too late to pass the layers of its own request."""
         with self.resume():
             if self._sentry is not None:
                 self._sentry.capture_exception(error)
-            if self._span is not None:  # that span has ended
+            if self._span is not None and not _is_recorded(error):  # that span has ended
                 with _find_tracer().start_as_current_span("exception after the response") as span:
                     _record(span, error)
 
@@ -95,10 +117,20 @@ def _in_span(app: Application, headers: dict[str, str], route: str | None) -> Ap
         context = import_module("opentelemetry.context")
         token = context.attach(import_module("opentelemetry.propagate").extract(headers))
         try:
-            # not a second server span, which would count the request twice; it records the exception
+            # not a second server span, which would count the request twice
             attributes = {"url.path": scope["path"]} | ({"http.route": route} if route else {})
-            with _find_tracer().start_as_current_span(_name_span(scope, route), attributes=attributes):
-                await app(scope, receive, send)
+            with _find_tracer().start_as_current_span(
+                _name_span(scope, route),
+                attributes=attributes,
+                record_exception=False,
+                set_status_on_exception=False,
+            ) as span:
+                try:
+                    await app(scope, receive, send)
+                except Exception as error:
+                    if not _is_recorded(error):
+                        _record(span, error)
+                    raise
         finally:
             context.detach(token)
 
@@ -122,6 +154,12 @@ def _in_scopes(app: Application, headers: dict[str, str]) -> Application:
 
 def _find_tracer() -> Any:
     return sys.modules["opentelemetry.trace"].get_tracer("rapid")
+
+
+def _is_recorded(error: Exception) -> bool:
+    """Return whether an exception has passed FastAPI's instrumentation, as that of a background task does."""
+    modules = (frame.f_globals.get("__name__") for frame, _ in walk_tb(error.__traceback__))
+    return "opentelemetry.instrumentation.fastapi" in modules
 
 
 def _record(span: Any, error: Exception) -> None:

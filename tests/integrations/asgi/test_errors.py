@@ -8,6 +8,8 @@ import io
 import logging
 from collections import Counter
 from contextvars import ContextVar
+from itertools import product
+from types import FunctionType
 
 import fastapi
 import pytest
@@ -20,12 +22,15 @@ from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from starlette.background import BackgroundTask
 from starlette.routing import Mount, Route
 
 from rapid.errors import WireError
+from rapid.integrations.asgi import accepts_events
 from rapid.integrations.asgi.failures import report
 from rapid.integrations.asgi.messages import decode_request, encode_request
 from rapid.integrations.asgi.tracing import find_route
+from rapid.log import log
 from rapid.testing import virtual
 
 from .test_asgi import Connection, replicas
@@ -187,3 +192,76 @@ def test_a_route_is_found_below_routers_and_mounts(path, route):
 def test_a_malformed_trace_is_refused(wrong):
     with pytest.raises(WireError):
         decode_request(encode_request({"path": "/", "headers": []}, b"", tunnel=1, **wrong))
+
+
+@virtual
+async def test_the_handler_gets_every_exception_once_with_the_context_of_its_request(network):
+    seen = []
+
+    def authenticate(app):
+        async def run(scope, receive, send):
+            if scope["type"] == "http":
+                scope["state"]["user"] = "ann"
+            await app(scope, receive, send)
+
+        return run
+
+    def add_handler(replica):
+        add_routes(replica)
+        replica.app.add_middleware(authenticate)
+
+        @replica.app.exception_handler(Exception)
+        async def answer(request, error):
+            seen.append((USER.get(), getattr(request.state, "user", None), type(error)))
+            return JSONResponse("handled", 500)
+
+    statuses = {"now": 500, "late": 504, "afterwards": 200, "streaming": 200}
+    for stream in (None, accepts_events):
+        async with replicas(network, routes=add_handler, redirect=False, timeout=5, stream=stream) as (a, b):
+            for replica, (when, status) in product((a, b), statuses.items()):
+                case, headers = (stream, replica.name, when), EVENTS if when == "streaming" else []
+                sent, _ = await serve(replica, "http", f"/t/{b.key}/fail/{when}", headers)
+                await asyncio.sleep(2)
+                assert seen == [(when, "ann", KeyError)], case
+                assert [one["status"] for one in sent if "status" in one] == [status], case
+                assert any(b"handled" in one.get("body", b"") for one in sent) == (when == "now"), case
+                seen.clear()
+
+
+@virtual
+async def test_an_exception_that_the_span_of_a_background_task_has_is_not_recorded_again(
+    network, spans, monkeypatch
+):
+    async def traced_call(self):
+        with tracer.start_as_current_span("BackgroundTask"):  # noqa: F821
+            await self.func()
+
+    # what OpenTelemetry's instrumentation of FastAPI installs
+    module = {"__name__": "opentelemetry.instrumentation.fastapi", "tracer": trace.get_tracer("fastapi")}
+    monkeypatch.setattr(BackgroundTask, "__call__", FunctionType(traced_call.__code__, module))
+    async with replicas(network, routes=add_routes) as (a, b):
+        await serve(a, "http", f"/t/{b.key}/fail/afterwards", [])
+    assert [span.name for span in spans.get_finished_spans() for _ in span.events] == ["BackgroundTask"]
+
+
+@pytest.mark.parametrize("stream", [None, accepts_events])
+@pytest.mark.parametrize("is_local", [False, True])
+@virtual
+async def test_a_504_after_a_lapse_of_the_lease_is_explained(network, monkeypatch, stream, is_local):
+    printed = []  # what appears without any configuration of logging
+    monkeypatch.setattr(log, "report", lambda level, event, **fields: printed.append((event, fields)))
+
+    def add_slow(replica):
+        replica.app.get("/t/{key}/wait/long")(asyncio.Event().wait)
+
+    async with replicas(network, routes=add_slow, redirect=False, stream=stream) as (a, b):
+        path, headers = f"/t/{b.key}/wait/long", EVENTS if stream else []
+        requests = asyncio.gather(*(serve(b if is_local else a, "http", path, headers) for _ in range(3)))
+        await asyncio.sleep(0.5)
+        network.partition([a.cluster], [b.cluster])
+        await network.until(lambda: not b.cluster.lease.valid)
+        network.heal()
+        assert [sent[0]["status"] for sent, _ in await requests] == [504] * 3
+        (fields,) = (fields for event, fields in printed if event == "a sharded request got status 504")
+        assert fields["path"] == path
+        assert "lease" in fields["reason"] + fields["remedy"]
