@@ -128,7 +128,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
 ---
-# Only replicas may connect to the members' ports. If you restrict egress too, allow the API server.
+# Only replicas may connect to the members' ports, and anyone to http. List any other port that you add.
+# If you restrict egress too, allow the API server.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

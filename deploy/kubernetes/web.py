@@ -13,7 +13,7 @@ from fastapi.responses import JSONResponse
 import rapid
 from rapid import MemberState, discovery
 from rapid.integrations import health
-from rapid.integrations.fastapi import KEY, CurrentCluster
+from rapid.integrations.fastapi import KEY, CurrentCluster, metrics
 from rapid.integrations.startup import abort_on_signal
 
 SHARDS = [f"shard-{number}" for number in range(8)]
@@ -63,6 +63,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, rapid.Cluster]]:
 
 
 app = FastAPI(lifespan=lifespan)
+app.include_router(metrics())
 
 
 @app.get("/")

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import argparse
 import re
+import runpy
 import secrets
 import shutil
 import tomllib
 from pathlib import Path
 from typing import Any
 
+import httpx2
 import kubernetes_validate
 import pytest
 import yaml
@@ -18,6 +20,7 @@ from rapid import Settings
 from rapid.agent.sources import configured, configures
 from rapid.bench.checkout import ROOT
 from rapid.cli.agent import configure, given
+from rapid.testing import virtual
 from tests.support.processes import run_command
 
 DEPLOY = ROOT / "deploy"
@@ -208,6 +211,23 @@ def test_the_deployment_matches_the_schemas(plain: list[Resource]) -> None:
     web = yaml.safe_load_all((DEPLOY / "kubernetes" / "deployment.yaml").read_bytes())
     for resource in (*plain, *web):
         kubernetes_validate.validate(resource, RELEASES[-1], strict=True)
+
+
+@virtual
+async def test_prometheus_finds_the_metric_of_blocked_work_in_the_web_service(network):
+    web = list(yaml.safe_load_all((DEPLOY / "kubernetes" / "deployment.yaml").read_bytes()))
+    (job,) = yaml.safe_load((DEPLOY / "prometheus" / "kubernetes.yml").read_bytes())["scrape_configs"]
+    label, value = job["kubernetes_sd_configs"][0]["selectors"][0]["label"].split("=")
+    pod = specs(web, "Deployment")[0]["template"]
+    assert pod["metadata"]["labels"][label] == value
+    assert job["relabel_configs"][0]["regex"] == specs(web, "Service")[0]["ports"][0]["targetPort"]
+    program, cluster = runpy.run_path(str(DEPLOY / "kubernetes" / "web.py")), await network.add()
+
+    async def serve(scope, receive, send):
+        await program["app"]({**scope, "state": {program["KEY"]: cluster}}, receive, send)
+
+    async with httpx2.AsyncClient(transport=httpx2.ASGITransport(serve)) as client:
+        assert "\nrapid_work_blocked" in (await client.get("http://pod/metrics")).text
 
 
 def test_the_service_lists_the_replicas_that_listen(plain: list[Resource]) -> None:
