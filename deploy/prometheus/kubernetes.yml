@@ -1,5 +1,6 @@
 # Scrapes the pods of ../kubernetes/deployment.yaml, which has no agents.
 # Prometheus must run in the Kubernetes cluster, with a Role that may get, list and watch pods.
+# Use an official build: that of Debian 12 lacks kubernetes_sd_configs.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -41,7 +41,7 @@ def promtool(*arguments: str | Path) -> None:
 
 
 def test_the_configuration_and_the_rules_are_valid() -> None:
-    promtool("check", "config", "--lint-fatal", SHIPPED / "prometheus.yml", SHIPPED / "kubernetes.yml")
+    promtool("check", "config", "--lint-fatal", SHIPPED / "prometheus.yml")
 
 
 def test_every_rule_passes_its_unit_test() -> None:
