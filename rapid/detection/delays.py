@@ -6,9 +6,10 @@ those of the others (:class:`LinkQuality`). A late or missing answer has the fir
 
 1. **This process is busy**: its timers fire late. The delay is its *lag* (Lifeguard's local health). It waits
    longer for answers, and sends less. A *stall*, which is a lag beyond ``probe_timeout``, voids open probes.
-2. **The cluster overloads its machines**: it is large, most subjects answer late, and timers have been late
-   too. Messages then wait inside gRPC, where no timer notices their *queueing*. More messages would only
-   lengthen the queues, so the member resends no probe, pauses, and puts off expensive fallbacks.
+2. **The cluster overloads its machines**: it is large or keeps gossiping, most subjects answer late, and
+   timers have been late too. Messages then wait inside gRPC, where no timer notices their *queueing*. More
+   messages would only lengthen the queues, so the member resends no probe, pauses, and in a large cluster
+   puts off expensive fallbacks.
 3. **The network is slow**: most subjects answer late, but that is no queueing. This *lateness* counts as lag,
    and ends with the first punctual answers.
 4. **The network is noisy, or has had an outage**: the other subjects miss probes too. That excuses the
@@ -70,6 +71,7 @@ class Delays:
         self._worst, self._worst_at = 0.0, -inf
         self._busy_at = -inf
         """When a timer last fired late."""
+        self._gossiped_at = -inf
         self._late: dict[Endpoint, float] = {}
         """By how much each subject's last answer missed the time to resend its probe."""
         self._lateness = 0.0
@@ -99,6 +101,10 @@ class Delays:
         if now - due > ACCURACY:
             self._busy_at = now
             self._add_lag(now - due, now)
+
+    def on_gossip(self, now: float) -> None:
+        """Record a gossip batch beyond the few that an ordinary view change takes."""
+        self._gossiped_at = now
 
     def on_answer(self, subject: Endpoint, round_trip: float | None, now: float) -> None:
         """Record any answer of a subject, and its round-trip time if that is known."""
@@ -202,12 +208,13 @@ class Delays:
 
     @property
     def _is_large(self) -> bool:
-        """Whether the cluster is so large that its own messages can overload it."""
+        """Whether the cluster is so large that its probes alone can overload it."""
         return self._size > self._settings.full_mesh_limit
 
     def _may_queue(self, now: float) -> bool:
         """Return whether overload explains late answers. If all timers are punctual, the network is slow."""
-        return self._is_large and now <= self._busy_at + 2 * self._longest
+        sends_much = self._is_large or now < self._gossiped_at + self._longest
+        return sends_much and now <= self._busy_at + 2 * self._longest
 
     def _add_lag(self, seconds: float, now: float) -> None:
         if ACCURACY < (lag := min(seconds, self._limit)) >= self.recent_lag(now):

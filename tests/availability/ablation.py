@@ -29,6 +29,7 @@ RULES = {
         lambda self, now: self._is_large,
         "silent/spike/50",
     ),
+    "gossip can queue in a small cluster": (DELAYS + "on_gossip", returning(None), "silent/starved/10"),
     "noise excuses a subject": (LINKS + "measure_noise", returning(0.0), "5 healthy, at 30 % TCP loss"),
     "pre-vote": (EPOCH + "pre_vote.PreVote._begin", returning(None), "even split of 10"),
     "a lone kill waits for no wave": (DETECTOR + "reveals_others", returning(False), "killed/quiet/5"),

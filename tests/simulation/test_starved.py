@@ -4,6 +4,7 @@ import pytest
 
 from rapid.protocol.outputs import QuorumLost
 from rapid.simulation import Processors, World
+from tests.availability.grid import STORIES
 
 
 def starved(size, voters, load, connections=None):
@@ -34,6 +35,13 @@ def test_a_tenth_goes_in_one_view_while_the_first_connections_open(voters, silen
     assert not [
         event for process in world.live for _, event in process.events if isinstance(event, QuorumLost)
     ]
+
+
+@pytest.mark.parametrize("seed", [5, 13, 22])
+def test_the_gossip_of_a_small_cluster_does_not_crowd_out_the_removal_of_a_silent_host(seed):
+    figures = STORIES["silent/starved/10"](seed)
+    assert figures["stayed"] < 45
+    assert (figures["views"], figures["evictions"]) == (1, 0)
 
 
 def test_a_seed_at_its_limit_of_connections_admits_all_and_says_why_they_wait():

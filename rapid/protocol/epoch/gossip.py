@@ -176,6 +176,8 @@ class Gossip:
         self.due = inf
         self._last = now
         self._batches += 1
+        if self._batches > QUICK_BATCHES:
+            self._delays.on_gossip(now)
         end = len(self._log)
         batches: dict[int, GossipBatch | None] = {}
         sources: dict[int, set[Endpoint | None]] = {}
