@@ -24,7 +24,9 @@ def slow_settings(factor: float, patience: float, changes: Mapping[str, Any] | N
     """
     changes = changes or {}
     usual = asdict(rapid.Settings.lan(**changes))
-    slowed = {name: value * factor if isinstance(value, float) else value for name, value in usual.items()}
+    slowed: dict[str, Any] = {
+        name: value * factor if isinstance(value, float) else value for name, value in usual.items()
+    }
     if "join_timeout" not in changes:
         # the settings accept less than a day
         slowed["join_timeout"] = max(slowed["join_timeout"], min(patience, 86_000.0))

@@ -82,7 +82,8 @@ class GilSelector(selectors.DefaultSelector):
         if (began := monotonic()) > self._due:  # it has not slept for a while
             self.read(began)
         if self._review_at < inf and self._calls is not None:
-            if (ready := self._calls.poll(self.get_map(), min(limit, self._linger))) or limit <= self._linger:
+            ready = self._calls.poll(self.get_map(), min(limit, self._linger))
+            if ready or limit <= self._linger:
                 return ready
         elif not limit:
             return super().select(0)
