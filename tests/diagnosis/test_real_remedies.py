@@ -78,8 +78,14 @@ async def test_both_sides_print_that_their_tls_differs(status, monkeypatch, odd)
         b = await start(stack, seeds[1], seeds=seeds[::-1], tls=tls)
         a = await start(stack, seeds[0], seeds=seeds, tls=TLS.from_secret(*listed) if listed else None)
         await until(lambda: a.status.tls_warnings and b.status.tls_warnings)
-        peers = [fields["peer"] for event, fields in lines if event == "the secret or TLS of a peer differs"]
-        assert sorted(peers) == sorted(seeds)
+
+        def list_peers():
+            return [
+                fields["peer"] for event, fields in lines if event == "the secret or TLS of a peer differs"
+            ]
+
+        await until(lambda: len(list_peers()) >= 2)  # the log has a thread of its own
+        assert sorted(list_peers()) == sorted(seeds)
         found = await read_findings(status, b.endpoint)
         assert seeds[0] in found["tls_mismatch" if odd == "a skipped step" else "no_answer"]["suspects"]
         await a.leave()
