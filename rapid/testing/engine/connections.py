@@ -284,7 +284,11 @@ class Connection(Stream):
         interval, timeout = (options[f"grpc.keepalive_{name}_ms"] / 1000 for name in ("time", "timeout"))
 
         def give_up() -> None:
-            if self._outage is not outage or outward.is_shut:
+            if self._outage is not outage:
+                return
+            if outward.is_shut:
+                # gRPC makes the ping's timeout TCP_USER_TIMEOUT, which also ends the socket of a dead process
+                outward.shut(drop=True)
                 return
             if host.process.is_suspended:
                 scheduler.call_at(scheduler.now + timeout, give_up)
