@@ -203,13 +203,13 @@ def test_a_slip_in_a_detector_is_refused_at_once(slip):
     assert_refused("failure_detector", lambda: Cluster(LISTEN, failure_detector=SLIPS[slip]))
 
 
-def test_a_replaced_detector_is_printed_without_a_logging_configuration():
+def test_a_detector_with_a_slip_is_printed_without_a_logging_configuration():
     code = """if True:
         from rapid import WindowedDetector
         from rapid.log import log
         from rapid.runtime.contained import ContainedDetector
         log.queued = False
-        ContainedDetector(lambda: 1 / 0, WindowedDetector(), lambda: True)
+        ContainedDetector(lambda: len(), WindowedDetector(), lambda: True)
     """
     assert DETECTOR_REPLACED in run_python("-c", code).stderr
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from logging import WARNING
 
 from rapid.callables import checked_plain
 from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
+from rapid.errors import SettingsError
 from rapid.log import log
 
 DETECTOR_REPLACED = "the failure detector raised and is replaced by the default one"
@@ -76,4 +77,7 @@ class ContainedDetector:
     def _replace(self, error: BaseException) -> None:
         self._failure_detector = self._default()
         if self._failed():
-            log.report(WARNING, DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)
+            # these errors show a slip in the class, which its author must see without a log configuration
+            is_slip = isinstance(error, TypeError | AttributeError | SettingsError)
+            say = partial(log.report, WARNING) if is_slip else log.warning
+            say(DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)

@@ -10,12 +10,11 @@ from contextvars import Context
 from math import inf
 from operator import attrgetter
 from time import monotonic
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from rapid.concurrency.mailbox import find_running_loop
 from rapid.log import log
 from rapid.runtime import causes
-from rapid.runtime.stalls import Stall
 
 if TYPE_CHECKING:
     from rapid.runtime.gil.selector import GilSelector
@@ -32,6 +31,15 @@ PREPARE_AFTER = 4.0
 """Seconds after which a member without a lease loads the defence of its GIL share, which its start skips."""
 WARN_EVERY = 60.0
 """The fewest seconds between two warnings of a busy interpreter."""
+
+
+class Stall(NamedTuple):
+    """One delay of the library's thread."""
+
+    ended_at: float
+    seconds: float
+    is_gil: bool
+    """Whether the thread waited for the GIL. Otherwise the process was suspended, or had no processor."""
 
 
 class StallWatch:
@@ -156,7 +164,7 @@ class StallWatch:
         else:
             gil.step_aside()
         since = max(monotonic() - within, self._began_at)
-        return [stall for stall in gil.meter.stalls.copy() if stall.ended_at > since]
+        return [stall for stall in map(Stall._make, gil.meter.stalls.copy()) if stall.ended_at > since]
 
     def guard_renewals(self, lease: LeaseClient) -> None:
         """Have the calling event loop step aside for the library's thread whenever a renewal is overdue.

@@ -16,6 +16,7 @@ import pytest
 import rapid
 import rapid.discovery
 from rapid import cli
+from rapid.bench.store import Store
 from rapid.declarative import Placed, Placement, placed_shards
 from rapid.declarative.errors import Superseded
 from rapid.runtime.directory import Claim, Registration
@@ -194,6 +195,9 @@ def test_benchmark_results_are_reported(release, tmp_path, capsys):
     summary = (tmp_path / "report" / "summary.md").read_text()
     for figure in FIGURES[release]:
         assert f"| {figure} |" in summary
+    assert rows(path) == before
+    with Store(path):  # only a writer converts the file
+        pass
     for run in before["runs"]:
         run["options"] = run["options"].replace('"part"', '"fraction"')
     assert_kept(before, rows(path))

@@ -14,8 +14,6 @@ from math import inf
 from time import monotonic
 from typing import NamedTuple
 
-from rapid.runtime.stalls import Stall
-
 with suppress(ImportError):  # Windows, where no meter is made
     import resource
 
@@ -50,7 +48,8 @@ class Meter:
     def __init__(self) -> None:
         self.waited = 0.0
         """The seconds of all waits."""
-        self.stalls = deque[Stall](maxlen=STALLS_KEPT)
+        self.stalls = deque[tuple[float, float, bool]](maxlen=STALLS_KEPT)
+        """The last long delays: when each ended, its seconds, and whether it was a wait for the GIL."""
         self.restart()
 
     def restart(self) -> None:
@@ -76,9 +75,9 @@ class Meter:
             wait = Wait(seconds, span / max(1, wakeups - STRAY_WAKEUPS))
             self.waited += seconds
             if seconds >= STALL:
-                self.stalls.append(Stall(now, seconds, is_gil=True))
+                self.stalls.append((now, seconds, True))
         if (paused := late - wait.seconds) >= STALL:
-            self.stalls.append(Stall(now, paused, is_gil=False))
+            self.stalls.append((now, paused, False))
         return wait
 
     def count_waiters(self, now: float, during: float = inf) -> float:

@@ -21,7 +21,7 @@ def read(monkeypatch, *, late, wakeups, worked=0.0):
     found = meter.Meter()
     usage = SimpleNamespace(ru_nvcsw=1 + wakeups, ru_utime=worked, ru_stime=0.0)
     found.read(1.0 + late, 0.0, 1.0, 1.0)
-    return [(round(stall.seconds), stall.is_gil) for stall in found.stalls]
+    return [(round(seconds), is_gil) for _, seconds, is_gil in found.stalls]
 
 
 @pytest.mark.parametrize("wakeups", [3900, 1500], ids=["quiet machine", "loaded machine"])
