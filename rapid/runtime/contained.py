@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache, partial
+from functools import cache
 from logging import WARNING
 
 from rapid.callables import checked_plain
@@ -76,8 +76,10 @@ class ContainedDetector:
 
     def _replace(self, error: BaseException) -> None:
         self._failure_detector = self._default()
-        if self._failed():
-            # these errors show a slip in the class, which its author must see without a log configuration
-            is_slip = isinstance(error, TypeError | AttributeError | SettingsError)
-            say = partial(log.report, WARNING) if is_slip else log.warning
-            say(DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)
+        if not self._failed():
+            return
+        if isinstance(error, TypeError | AttributeError | SettingsError):
+            # a slip in the class, which its author must see without a log configuration
+            log.report(WARNING, DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)
+        else:
+            log.warning(DETECTOR_REPLACED, failure_detector=repr(self._make), exc_info=error)
