@@ -24,8 +24,8 @@ TIMER_SLACK = 0.0001
 """Seconds by which the kernel prolongs each timed wait."""
 SLOWEST_WAKEUP = 5
 """The factor by which a loaded machine may prolong each timed wait. A longer delay is no wait for the GIL."""
-WAKEUPS_OF_WORK = 50
-"""The wake-ups that the thread's own work may have between two sleeps, as when gRPC starts its threads."""
+WAKEUPS_OF_START = 50
+"""The wake-ups that the thread's own work may have between two sleeps, while gRPC starts its threads."""
 STRAY_WAKEUPS = 5
 """The wake-ups in one reading that may have other causes, such as a mutex."""
 
@@ -50,6 +50,7 @@ class Meter:
         """The seconds of all waits."""
         self.stalls = deque[tuple[float, float, bool]](maxlen=STALLS_KEPT)
         """The last long delays: when each ended, its seconds, and whether it was a wait for the GIL."""
+        self.wakeups_of_work = WAKEUPS_OF_START
         self.restart()
 
     def restart(self) -> None:
@@ -69,7 +70,7 @@ class Meter:
         idle = now - self._read_at - (usage.ru_utime + usage.ru_stime - before.ru_utime - before.ru_stime)
         self._usage, self._read_at = usage, now
         wait, late = NO_WAIT, idle - may_have_slept
-        if wakeups > (0 if may_have_slept else WAKEUPS_OF_WORK):
+        if wakeups > (0 if may_have_slept else self.wakeups_of_work):
             span, timed = max(0.0, idle - slept), wakeups * (sys.getswitchinterval() + slack + TIMER_SLACK)
             seconds = max(min(span, timed), min(late, SLOWEST_WAKEUP * timed))
             wait = Wait(seconds, span / max(1, wakeups - STRAY_WAKEUPS))

@@ -14,7 +14,7 @@ from types import ModuleType
 from weakref import WeakSet
 
 from rapid.log import log
-from rapid.runtime.gil.meter import STALL, Meter
+from rapid.runtime.gil.meter import STALL, STRAY_WAKEUPS, Meter
 from rapid.runtime.gil.patience import Patience
 
 REVIEW = 10.0
@@ -75,6 +75,7 @@ class GilSelector(selectors.DefaultSelector):
         """Load ctypes, which would slow a member's start, and takes long during a stall. Thread-safe."""
         if self._calls is None and (calls := _load_system_calls()) is not None:
             self._calls, self.patience.apply_slack = calls, calls.set_timer_slack
+            self.meter.wakeups_of_work = STRAY_WAKEUPS  # the start is over
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         limit = inf if timeout is None else max(timeout, 0.0)
