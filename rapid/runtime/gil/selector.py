@@ -79,13 +79,12 @@ class GilSelector(selectors.DefaultSelector):
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         limit = inf if timeout is None else max(timeout, 0.0)
-        ready: list[tuple[selectors.SelectorKey, int]]
         if (began := monotonic()) > self._due:  # it has not slept for a while
             self.read(began)
         if self._review_at < inf and self._calls is not None:
-            ready = self._calls.poll(self.get_map(), min(limit, self._linger))
-            if ready or limit <= self._linger:
-                return ready
+            found = list(self._calls.poll(self.get_map(), min(limit, self._linger)))
+            if found or limit <= self._linger:
+                return found
         elif not limit:
             return super().select(0)
         self._due = began + limit
