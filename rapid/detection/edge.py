@@ -40,34 +40,34 @@ class Edge:
     )
 
     def __init__(self, subject: Member, rings: int, failure_detector: FailureDetector, at: float) -> None:
-        self.subject = subject
-        self.rings = rings
-        self.failure_detector = failure_detector
-        self.at = at
-        self.phase = IDLE
-        self.sent_at = -inf
-        self.sequence = 0
+        self.subject: Member = subject
+        self.rings: int = rings
+        self.failure_detector: FailureDetector = failure_detector
+        self.at: float = at
+        self.phase: int = IDLE
+        self.sent_at: float = -inf
+        self.sequence: int = 0
         self.unanswered: dict[int, float] = {}
         """When the latest probes without an answer were sent, by their numbers."""
-        self.outcomes = 0
-        self.streak = 0
+        self.outcomes: int = 0
+        self.streak: int = 0
         """The number of consecutive successful probes."""
-        self.refused_at = inf
+        self.refused_at: float = inf
         """When the last probe was refused; infinite if it was not."""
-        self.repeats = 0
+        self.repeats: int = 0
         """The number of consecutive probes that the subject has missed silently since it became faulty."""
-        self.misses_allowed = INITIAL_MISSES_ALLOWED
+        self.misses_allowed: int = INITIAL_MISSES_ALLOWED
         """The number of unanswered probes still to ignore because the subject is new."""
         self.deferred: float = 0
         """By how many intervals the next probe was deferred; infinite when it is urgent."""
-        self.acked = False
+        self.acked: bool = False
         """The subject has acknowledged this probe."""
-        self.passed = False
+        self.passed: bool = False
         """The application's health check for this probe has passed, or there is none."""
-        self.replaced = False
+        self.replaced: bool = False
         """The subject has ended: another process answers at its address, or its file lock is free."""
-        self.ended_by = AlertReason.REPLACED
-        self.failed_by = AlertReason.UNSTATED
+        self.ended_by: AlertReason = AlertReason.REPLACED
+        self.failed_by: AlertReason = AlertReason.UNSTATED
         """The reason of the last failed probe."""
 
     @property

@@ -25,6 +25,7 @@ from rapid.protocol.epoch.alert_batch import AlertBatch
 from rapid.protocol.epoch.convergecast import Convergecast
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.epoch.own_reports import OwnReports
+from rapid.protocol.epoch.pre_vote import PreVote
 from rapid.protocol.epoch.proposer import Proposer
 from rapid.protocol.epoch.quorum_check import QuorumCheck
 from rapid.protocol.epoch.reinforcement import Reinforcement
@@ -111,7 +112,7 @@ class Epoch:
         self._proposer = proposer = Proposer(
             context, configuration, self.detector, self.agreement, self._convergecast, now
         )
-        self.pre_vote = proposer.pre_vote
+        self.pre_vote: PreVote = proposer.pre_vote
         self._writes = Writes(context, configuration, self.detector, self.gossip, proposer.on_write, now)
         self._quorum_check = QuorumCheck(context, configuration)
         sweeps = self.votes and (configuration.voter_index(me) or 0) < MAX_SWEEPERS

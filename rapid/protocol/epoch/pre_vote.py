@@ -43,7 +43,7 @@ class PreVote:
         self._heard: set[Endpoint] = set()
         self._silent_since = self._asked_at = inf
         self._repeats = 0
-        self.due = inf
+        self.due: float = inf
         self.deadline: Timer = Timer()
         """When the lack of a majority counts as a lost quorum."""
 

@@ -21,7 +21,7 @@ class Timer:
     __slots__ = ("due",)
 
     def __init__(self) -> None:
-        self.due = inf
+        self.due: float = inf
 
     @property
     def is_running(self) -> bool:

@@ -60,7 +60,7 @@ class Witness:
     def __init__(self, context: _Context, wait: float) -> None:
         self._context = context
         self._listing = Listing(context.me, wait)
-        self.siblings = Siblings(context, wait)
+        self.siblings: Siblings = Siblings(context, wait)
         self._is_cleared = False
         """Whether this member has accounted for every process that may hold a lease in another cluster."""
         self._vouched: dict[ClusterId, float] = {}
