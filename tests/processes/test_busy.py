@@ -73,12 +73,10 @@ async def staged(folder, *, secret=None, observers=0.0, **own):
 
 
 @pytest.mark.parametrize("secret", [None, SECRET])
-async def test_it_outlasts_a_long_call_but_its_lease_does_not(tmp_path, secret):
+async def test_it_outlasts_a_long_call(tmp_path, secret):
     async with staged(tmp_path, secret=secret, busy_timeout=60) as stage:
         stage.hold(5)
         await stage.said("returned")
-        assert "the interpreter was busy" in await stage.said("interrupted:")
-        await stage.said("working", times=2)
         assert stage.removals == []
         assert stage.count("busy_subjects") >= 1
         assert stage.count("rejected:method") == 0
@@ -122,6 +120,7 @@ async def test_by_default_a_long_call_evicts_and_is_named(tmp_path):
         assert "waited for the GIL" in reason
         assert "busy_timeout" in reason
         assert "waited for the GIL" in stage.busy.log
+        assert "the interpreter was busy" in await stage.said("interrupted:")
         await stage.said("working", times=2)
         found = await stage.find()
         assert "busy_timeout" in found["busy_interpreter"]["remedy"]
