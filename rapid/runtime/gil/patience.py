@@ -23,6 +23,9 @@ WAKEUPS = 8000
 interval, because the holder wakes each of them seldom."""
 CROWD, SLACK = 3, 0.6
 """From so many waiting threads on, the slack is this share of the interval. It also delays the timers."""
+LEAST_SLACK = 0.1
+"""The share at all other times. A crowd can begin in an instant, and only the thread itself can take slack;
+without any, its first wait may outlast a lease."""
 
 
 def choose_interval(present: float, step: float, waiters: float) -> float:
@@ -53,7 +56,11 @@ class Patience:
         elif not self.is_application_set:
             sys.setswitchinterval(choose_interval(sys.getswitchinterval(), step, waiters))
             self._interval = sys.getswitchinterval()  # it is rounded to microseconds
-        self._set_slack(SLACK * min(sys.getswitchinterval(), DEFAULT) if waiters >= CROWD else 0.0)
+        self._set_slack((SLACK if waiters >= CROWD else LEAST_SLACK) * min(sys.getswitchinterval(), DEFAULT))
+
+    def rest(self) -> None:
+        """Be ready for a load that has not begun."""
+        self._set_slack(LEAST_SLACK * DEFAULT)
 
     def restore(self) -> None:
         """Undo both changes. An interval that the application has set meanwhile stays."""

@@ -114,6 +114,8 @@ class GilSelector(selectors.DefaultSelector):
             self._balance += 1 if wait.seconds else -1
             if now >= self._review_at:
                 self._review(now)
+        if self._review_at == inf:
+            self.patience.rest()
 
     def stop(self) -> None:
         """End any starvation, because the loop no longer runs."""

@@ -84,6 +84,8 @@ async def test_the_interval_is_below_the_steps_of_a_busy_loop_for_as_long_as_tha
 
 
 async def test_many_threads_keep_their_interval_and_the_library_gets_slack(load):
+    load.gil.prepare()
+    await load.set(NO_WAIT)
     usual = await load.read_slack()
     await load.set(YIELDING)
     await load.set(TIMED_OUT, waiters=40)
@@ -91,6 +93,12 @@ async def test_many_threads_keep_their_interval_and_the_library_gets_slack(load)
     assert usual < 0.001 < await load.read_slack()
     await load.end()
     assert await load.read_slack() == usual
+
+
+async def test_an_idle_member_has_the_slack_for_its_first_wait_among_many_threads(load):
+    load.gil.prepare()
+    await load.set(NO_WAIT)
+    assert 5 * ctypes.CDLL(None).prctl(30) / 1e9 < await load.read_slack() < 0.001
 
 
 async def test_long_calls_change_neither(load):
