@@ -77,5 +77,5 @@ def test_without_the_names_of_asyncio_only_virtual_time_fails():
     # asyncio itself needs the class, and would have it under another name
     hide = f"import asyncio; kept = asyncio.tasks._GatheringFuture; del {names}"
     output, warnings = run(hide, f"{VIRTUAL}\nasyncio.tasks._GatheringFuture = kept\n{MEMBERS}")
-    assert output.count("virtual time needs asyncio._set_running_loop, asyncio.tasks._GatheringFuture") == 2
+    assert output.count(f"virtual time needs {names},") == 2
     assert (output.endswith(MET), warnings) == (True, [])

@@ -7,6 +7,7 @@ import asyncio
 from rapid.errors import StateError
 
 _NEEDED = (
+    (asyncio, "_get_running_loop", "asyncio"),
     (asyncio, "_set_running_loop", "asyncio"),
     (asyncio.tasks, "_GatheringFuture", "asyncio.tasks"),
     (asyncio.Future, "_log_traceback", "asyncio.Future"),

@@ -13,7 +13,6 @@ from contextlib import contextmanager, nullcontext
 from contextvars import copy_context
 from typing import Any, TypeVar
 
-from rapid.concurrency.mailbox import find_running_loop
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.log import log
 from rapid.testing.engine.clocks import patching_time
@@ -49,7 +48,7 @@ def run_to_end(
     """Run ``main()`` in the process ``test``, as ``asyncio.run()`` would, and then kill all processes."""
     __tracebackhide__ = True
     require_asyncio_internals()
-    if find_running_loop() is not None:
+    if asyncio._get_running_loop() is not None:
         raise StateError("a virtual network has its own event loop: run it from a plain function")
     scheduler = test.scheduler
     scheduler.running, loop = test, Loop(scheduler)
