@@ -15,10 +15,13 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack
+from collections.abc import Generator, Iterator
+from contextlib import ExitStack, closing
+from itertools import islice
 from pathlib import Path
+from statistics import fmean
 
+from benchmarks.busy.loads import LONG_CALL
 from benchmarks.busy.member import SIZE
 from benchmarks.output import Result, record
 from rapid.bench.addresses import free_addresses
@@ -41,7 +44,8 @@ def find_interpreter(system: str) -> tuple[str, str]:
     return sys.executable, str(next(home.glob("*/rapid")).parent)
 
 
-def measure(system: str, load: str, options: argparse.Namespace) -> Result:
+def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Result, None, None]:
+    """Start the processes of a system, and run the load on them once for each result that is asked for."""
     python, source = find_interpreter(system)
     addresses = free_addresses(SIZE)
     settings = {"busy_timeout": options.busy_timeout} if options.busy_timeout and system == "rapid" else {}
@@ -60,39 +64,51 @@ def measure(system: str, load: str, options: argparse.Namespace) -> Result:
             )
             stack.enter_context(member)
             stack.callback(member.kill)
-            limit = threading.Timer(options.seconds + 150, member.kill)
+            turns = options.runs * len(options.systems)
+            limit = threading.Timer(turns * (options.seconds + LONG_CALL) + 150, member.kill)
             stack.callback(limit.cancel)
             limit.start()
             assert member.stdin is not None
             assert member.stdout is not None
             members.append((member.stdin, member.stdout))
             if not member.stdout.readline():
-                return Result("busy", system, SIZE, {}, load, "a process has not joined")
+                yield Result("busy", system, SIZE, {}, load, "a process has not joined")
+                return
         if not all(output.readline() for _, output in members):
-            return Result("busy", system, SIZE, {}, load, "the cluster did not form")
+            yield Result("busy", system, SIZE, {}, load, "the cluster did not form")
+            return
         time.sleep(SETTLE)
-        for commands, _ in members:
-            commands.write(b"go\n")
-        lines = [output.readline() for _, output in members]
-    if not all(lines):
-        return Result("busy", system, SIZE, {}, load, "a process has ended")
-    figures = [json.loads(line) for line in lines]
-    busy = figures[-options.busy :]
-    values = {
+        while True:
+            for commands, _ in members:
+                commands.write(b"go\n")
+            lines = [output.readline() for _, output in members]
+            if not all(lines):
+                yield Result("busy", system, SIZE, {}, load, "a process has ended")
+                return
+            yield Result(
+                "busy", system, SIZE, summarize([json.loads(line) for line in lines], options.busy), load
+            )
+
+
+def summarize(figures: list[dict[str, float]], busy: int) -> dict[str, float]:
+    """Combine the figures of the processes, of which the last ones were ``busy``."""
+    return {
         "removals": max(one.get("removals", 0) for one in figures),
         "interruptions": sum(one.get("interruptions", 0) for one in figures),
-        "work_per_second": sum(one["work"] for one in busy) / len(busy),
-        "cpu_percent": 100 * sum(one["cpu"] for one in busy) / len(busy),
-        "switch_interval_ms": 1000 * min(one["switch_interval"] for one in busy),
+        "work_per_second": fmean(one["work"] for one in figures[-busy:]),
+        "cpu_percent": 100 * fmean(one["cpu"] for one in figures[-busy:]),
+        "switch_interval_ms": 1000 * min(one["switch_interval"] for one in figures[-busy:]),
     }
-    return Result("busy", system, SIZE, values, load)
 
 
 def run_all(options: argparse.Namespace) -> Iterator[Result]:
+    """Let the systems take turns. Their processes stay, so short turns meet the same speed of the machine."""
     for load in options.loads:
-        for _ in range(options.runs):
-            for system in options.systems:
-                yield measure(system, load, options)
+        with ExitStack() as stack:
+            systems = [stack.enter_context(closing(measure(name, load, options))) for name in options.systems]
+            for _ in range(options.runs):
+                for results in systems:
+                    yield from islice(results, 1)
 
 
 def main() -> None:
@@ -100,7 +116,7 @@ def main() -> None:
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS[:6])
     parser.add_argument("--systems", nargs="+", default=["rapid", "rapid-0.5.0", "kinship", "none"])
     parser.add_argument("--seconds", type=float, default=300, help="how long each load lasts")
-    parser.add_argument("--runs", type=int, default=1)
+    parser.add_argument("--runs", type=int, default=1, help="turns of each system")
     parser.add_argument("--busy", type=int, choices=range(1, SIZE + 1), default=1, help="busy processes")
     parser.add_argument("--busy-timeout", type=float, default=0, help="that setting, for the system rapid")
     parser.add_argument("--secret", action="store_true", help="give the members a shared secret")

@@ -29,9 +29,11 @@ class Load:
     def done(self) -> int:
         return len(self._units)
 
-    async def run(self, name: str) -> None:
+    def prepare(self, name: str) -> None:
         if name == "json":
             self._document = "[" + ",".join(['{"id": 123456, "name": "abcdefghij"}'] * 550_000) + "]"
+
+    async def run(self, name: str) -> None:
         self._end = time.monotonic() + self._seconds
         match name:
             case "idle":

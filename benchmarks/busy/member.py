@@ -1,6 +1,6 @@
 """One process of the benchmark: a plain program with a member, an exclusive job and a load.
 
-It prints a line when the cluster is complete, begins at a line of input, and prints its figures as JSON.
+It prints a line when the cluster is complete, and runs the load for each line of input. Its figures are JSON.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ async def join_nothing(plan: dict[str, Any], counts: Counter[str]) -> AsyncItera
 
 
 async def main(plan: dict[str, Any]) -> None:
-    counts, load = Counter[str](), Load(plan["seconds"])
+    counts = Counter[str]()
     join = {"kinship": join_kinship, "none": join_nothing}.get(plan["system"], join_rapid)
     async with join(plan, counts) as size:
         print("listening", flush=True)
@@ -95,13 +95,22 @@ async def main(plan: dict[str, Any]) -> None:
         print("complete", flush=True)
         await asyncio.to_thread(sys.stdin.readline)
         counts.clear()
-        began, cpu = time.monotonic(), time.process_time()
-        await load.run(plan["load"])
-        seconds = time.monotonic() - began
-        figures = {"work": load.done / seconds, "cpu": (time.process_time() - cpu) / seconds}
-        await asyncio.sleep(1)
-        print(json.dumps({**counts, **figures, "switch_interval": sys.getswitchinterval()}), flush=True)
-        await asyncio.Future()
+        while True:
+            figures = await run_turn(Load(plan["seconds"]), plan["load"])
+            print(json.dumps({**counts, **figures}), flush=True)
+            counts.clear()
+            if not await asyncio.to_thread(sys.stdin.readline):
+                return
+
+
+async def run_turn(load: Load, name: str) -> dict[str, float]:
+    load.prepare(name)
+    began, cpu = time.monotonic(), time.process_time()
+    await load.run(name)
+    seconds = time.monotonic() - began
+    figures = {"work": load.done / seconds, "cpu": (time.process_time() - cpu) / seconds}
+    await asyncio.sleep(1)
+    return figures | {"switch_interval": sys.getswitchinterval()}
 
 
 if __name__ == "__main__":
