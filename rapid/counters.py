@@ -23,7 +23,7 @@ COUNTERS: Final[dict[str, str]] = {
     "late_update": "Requests for an update from a former member that does not know of its removal.",
     "late_decision": "Decisions from a former member about a configuration that was replaced since.",
     # failure detection
-    "stalls": "Times that this process woke too late to judge its subjects, and probed all of them again.",
+    "stalls": "Times that this process woke more than `probe_timeout` late for its probes.",
     "gil_wait_milliseconds": "Milliseconds that the library's thread has waited for the GIL; only on Linux.",
     "gil_starvations": "Times that the application began to keep the library's thread waiting for the GIL.",
     "busy_subjects": "Times that a subject stayed under busy_timeout: it ran, but did not answer probes.",

@@ -5,19 +5,18 @@ how late this process's timers fire, how late most subjects answer, and how each
 those of the others (:class:`LinkQuality`). A late or missing answer has the first of these causes that fits:
 
 1. **This process is busy**: its timers fire late. The delay is its *lag* (Lifeguard's local health). It waits
-   longer for answers, and sends less. A *stall*, which is a lag beyond ``probe_timeout``, voids open probes.
-2. **The cluster overloads its machines**: it is large or keeps gossiping, most subjects answer late, and
-   timers have been late too. Messages then wait inside gRPC, where no timer notices their *queueing*. More
-   messages would only lengthen the queues, so the member resends no probe, pauses, and in a large cluster
-   puts off expensive fallbacks.
+   longer for answers, and sends less.
+2. **The cluster overloads its machines**: most subjects answer late, and timers have been late too. Messages
+   then wait inside gRPC, where no timer notices their *queueing*. More messages would only lengthen the
+   queues, so the member resends no probe, pauses, and in a large cluster puts off expensive fallbacks.
 3. **The network is slow**: most subjects answer late, but that is no queueing. This *lateness* counts as lag,
    and ends with the first punctual answers.
 4. **The network is noisy, or has had an outage**: the other subjects miss probes too. That excuses the
    subject for a limited time.
 5. Otherwise **the subject** is at fault, and its observer reports it.
 
-Lag and stalls delay a series of answers once, so they do not prolong each probe of a silent subject. Together
-with the limits of the excuses, that bounds the stay of a dead member (docs/limits.md).
+A failed probe that lag has prolonged also counts for those that were not sent meanwhile. Together with the
+limits of the excuses, that bounds the stay of a dead member (docs/limits.md).
 """
 
 from __future__ import annotations
@@ -71,14 +70,11 @@ class Delays:
         self._worst, self._worst_at = 0.0, -inf
         self._busy_at = -inf
         """When a timer last fired late."""
-        self._gossiped_at = -inf
         self._late: dict[Endpoint, float] = {}
         """By how much each subject's last answer missed the time to resend its probe."""
         self._lateness = 0.0
         """The delay that most subjects have."""
         self._peak, self._peak_at = 0.0, -inf
-        self._voided: set[Endpoint] = set()
-        """The subjects that have not answered since a stall voided their probe."""
         self._size = 0
         self.queueing: float = 0.0
         """The lateness, if overload has caused it; otherwise 0."""
@@ -90,10 +86,9 @@ class Delays:
         """Measure these subjects in a view of ``size`` members. Only those ``kept`` have a history."""
         self._size = size
         self._late = {subject: self._late[subject] for subject in kept} | dict.fromkeys(new, 0.0)
-        self._voided.intersection_update(kept)
         self.links.watch(kept, new)
         self.links.minority = max(0, size - 1) // 2
-        if not self._is_large:
+        if not self._late:
             self.queueing = 0.0
 
     def on_timer(self, due: float, now: float) -> None:
@@ -102,16 +97,10 @@ class Delays:
             self._busy_at = now
             self._add_lag(now - due, now)
 
-    def on_gossip(self, now: float) -> None:
-        """Record a gossip batch beyond the few that an ordinary view change takes."""
-        self._gossiped_at = now
-
-    def on_answer(self, subject: Endpoint, round_trip: float | None, now: float) -> None:
-        """Record any answer of a subject, and its round-trip time if that is known."""
-        self._voided.discard(subject)
-        if round_trip is not None:
-            self._set_late(subject, round_trip - self._limit / 2, now)
-            self._add_lag(self._lateness, now)
+    def on_answer(self, subject: Endpoint, round_trip: float, now: float) -> None:
+        """Record the round-trip time of any answer of a subject."""
+        self._set_late(subject, round_trip - self._limit / 2, now)
+        self._add_lag(self._lateness, now)
 
     def on_failure(self, edge: Edge, now: float, *, is_silent: bool) -> None:
         """Record a failed probe. Under overload, its answer may still be in a queue.
@@ -125,16 +114,6 @@ class Delays:
             is_first = (is_new and self._probe_lag(now)) or (edge.streak and self.skipped_probes(now))
             late = now - edge.sent_at if is_first else self._late[subject] / 4
         self._set_late(subject, late, now)
-
-    def voids(self, edge: Edge, now: float) -> bool:
-        """Return whether the stall that has just ended voids an open probe, because it took most of its time.
-
-        It voids one probe in a silence, or a process that keeps stalling would never finish any.
-        """
-        if edge.subject.endpoint in self._voided or now - edge.at < edge.at - edge.sent_at:
-            return False
-        self._voided.add(edge.subject.endpoint)
-        return True
 
     # -- probes
 
@@ -183,11 +162,7 @@ class Delays:
 
     def lag(self, now: float) -> float:
         """Return the longest recent delay, which fades with time, or the queueing if that is longer."""
-        return max(self.recent_lag(now), min(self.queueing, self._limit))
-
-    def recent_lag(self, now: float) -> float:
-        """Return the lag without the queueing."""
-        return self._fade(self._worst, now - self._worst_at, HALF_LIFE)
+        return max(self._recent_lag(now), min(self.queueing, self._limit))
 
     def gossip_pause(self, now: float) -> float:
         """Return how long a busy member delays its alerts."""
@@ -213,11 +188,10 @@ class Delays:
 
     def _may_queue(self, now: float) -> bool:
         """Return whether overload explains late answers. If all timers are punctual, the network is slow."""
-        sends_much = self._is_large or now < self._gossiped_at + self._longest
-        return sends_much and now <= self._busy_at + 2 * self._longest
+        return now <= self._busy_at + 2 * self._longest
 
     def _add_lag(self, seconds: float, now: float) -> None:
-        if ACCURACY < (lag := min(seconds, self._limit)) >= self.recent_lag(now):
+        if ACCURACY < (lag := min(seconds, self._limit)) >= self._recent_lag(now):
             self._worst, self._worst_at = lag, now
 
     def _set_late(self, subject: Endpoint, seconds: float, now: float) -> None:
@@ -231,9 +205,12 @@ class Delays:
             is_queued = self._may_queue(now) and self._lateness >= LEAST_QUEUEING * self._limit
             self.queueing = self._lateness if is_queued else 0.0
 
+    def _recent_lag(self, now: float) -> float:
+        return self._fade(self._worst, now - self._worst_at, HALF_LIFE)
+
     def _probe_lag(self, now: float) -> float:
         """Return the lag for probes, for which the lateness of answers lasts until the next answers."""
-        return max(self.recent_lag(now), min(self._lateness, self._limit))
+        return max(self._recent_lag(now), min(self._lateness, self._limit))
 
     def _expected_lag(self, now: float) -> float:
         """Return the lag that further messages would cause. Queues that have just drained fill up again."""

@@ -22,8 +22,7 @@ from math import inf
 from rapid.overlay.member import Endpoint
 
 WINDOW = 16
-"""How many probes of each subject are compared. After as many timely answers in a row, from any subjects,
-new trouble is not compared with earlier noise."""
+"""How many probes of each subject are compared."""
 WORSE = 4
 """How many times as much trouble as the others a subject, or a group of them, must have to be at fault."""
 MISSES = 4
@@ -33,7 +32,7 @@ PATIENCE = 14
 PROOF = 10
 """The timely answers, of all ordinary subjects together, that it takes to show that a noise has ended."""
 LEAST_NOISE = 3
-"""The least total trouble that is noise. A loss of 1 % seldom causes as much between two calms."""
+"""The least total trouble that is noise. A loss of 1 % seldom causes as much."""
 RECOVERED_AFTER = 3
 """Consecutive answers after which a subject counts as reachable again."""
 REFUSALS = 3
@@ -103,8 +102,6 @@ class LinkQuality:
         self._patience = PATIENCE * probe_interval
         self._memory = MEMORY * probe_interval
         self._histories: dict[Endpoint, _History] = {}
-        self._timely = 0
-        """The consecutive probes that were answered in time."""
         self._late_at = -inf
         self._degraded = False
         self._outage_began = self._outage_ended = self._recovery_ends = -inf
@@ -121,11 +118,6 @@ class LinkQuality:
     ) -> None:
         """Record the outcome of a probe, and of its health check."""
         is_timely = answered and not late
-        if self._timely >= WINDOW and not is_timely:
-            for other in self._histories.values():
-                other.missed = other.late = 0
-                other.missed_at.clear()
-        self._timely = self._timely + 1 if is_timely else 0
         history, mask = self._histories[subject], (1 << WINDOW) - 1
         history.missed = (history.missed << 1 | (not answered)) & mask
         history.timely += is_timely
@@ -152,27 +144,21 @@ class LinkQuality:
         self._histories[subject].refusals = REFUSALS
 
     def on_heard(self, subject: Endpoint, now: float, *, resent: bool) -> None:
-        """Record any answer of a subject. It is late if its probe was ``resent``, or counted as missed."""
-        self.on_message(subject, now)
+        """Record any answer of a subject. It is late if its probe was ``resent``, or counted as missed.
+
+        The first answer after a silence of more than a minority ends an outage.
+        """
         history = self._histories[subject]
+        if history.silent_since < inf and len(self._histories) > 1:
+            began = sorted(other.silent_since for other in self._histories.values())[: self.minority + 1][-1]
+            if began < now - self._interval:
+                self.end_outage(began, now)
         if resent or history.silent_since < inf:
             if now > history.late_at + self._interval:
                 history.late_before = history.late_at
             history.late_at = self._late_at = now
             history.timely = 0
         history.silent_since, history.refusals, history.heard_at = inf, 0, now
-
-    def on_message(self, sender: Endpoint, now: float, *, was_missing: bool = False) -> None:
-        """End an outage, if there is one and the sender was silent.
-
-        ``was_missing`` says whether to take a sender that is not a subject for one of the silent members.
-        """
-        history = self._histories.get(sender)
-        if not (was_missing if history is None else history.silent_since < inf) or len(self._histories) < 2:
-            return
-        began = sorted(other.silent_since for other in self._histories.values())[: self.minority + 1][-1]
-        if began < now - self._interval:
-            self.end_outage(began, now)
 
     def end_outage(self, began: float, now: float) -> None:
         """Give the connections time to recover from an outage, unless its end is known already."""
@@ -212,9 +198,7 @@ class LinkQuality:
         limit = min(history.silent_since + self._patience, history.failing_since + 2 * self._patience)
         if history.is_at_fault or now >= limit:
             return False
-        is_punctual = history.streak >= RECOVERED_AFTER and not history.late & 1
-        trouble = 0 if is_punctual else history.trouble
-        return trouble < WORSE * self.measure_noise(now, subject, reported_at)
+        return history.trouble < WORSE * self.measure_noise(now, subject, reported_at)
 
     def measure_noise(
         self, now: float, besides: Endpoint | None = None, reported_at: float | None = None

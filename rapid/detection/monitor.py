@@ -96,8 +96,8 @@ class Monitor:
     - A faulty subject that stays silent may be overloaded, so its probes back off and are not resent.
     - A refused connection means that the process has ended. The edge is then probed every ``probe_retry``
       seconds until the failure detector decides. After that, lag makes these costly probes rare.
-    - :class:`Delays` lengthens the timeouts and pauses of a busy member, voids the probes that a stall has
-      interrupted, and decides whether to blame the subject of a faulty edge.
+    - :class:`Delays` lengthens the timeouts and pauses of a busy member, and decides whether to blame the
+      subject of a faulty edge.
     """
 
     def __init__(
@@ -238,7 +238,8 @@ class Monitor:
 
         ``changing`` is true while a view change is in progress, and ``collecting`` during its convergecast.
         """
-        self._discard_if_stalled(now)
+        if now - self.due > self._settings.probe_timeout:
+            self._stats["stalls"] += 1
         if collecting or now < self._change_expected_until:
             deferrals = MAX_SKIPPED_PROBES
         else:
@@ -251,10 +252,10 @@ class Monitor:
 
     def on_answered(self, endpoint: Endpoint, node_id: NodeId, sequence: int, now: float) -> Sequence[Step]:
         """Handle a probe acknowledgement from the process ``node_id`` at this endpoint."""
-        self._discard_if_stalled(now)
         if (edge := self.edges.get(endpoint)) is None:
             return NOTHING
-        self._delays.on_answer(endpoint, edge.take_round_trip(sequence, now), now)
+        if (round_trip := edge.take_round_trip(sequence, now)) is not None:
+            self._delays.on_answer(endpoint, round_trip, now)
         if node_id == edge.subject.node_id and not edge.misses_allowed:
             self._links.on_heard(endpoint, now, resent=edge.phase == PROBED_TWICE and not edge.acked)
         if self._waiting_edge(endpoint, sequence) is None:
@@ -273,7 +274,6 @@ class Monitor:
         self, endpoint: Endpoint, node_id: NodeId, sequence: int, passed: bool, now: float
     ) -> Sequence[Step]:
         """Handle the result of the application's health check for a probe."""
-        self._discard_if_stalled(now)
         edge = self._waiting_edge(endpoint, sequence)
         if edge is None or node_id != edge.subject.node_id:
             return NOTHING
@@ -293,7 +293,6 @@ class Monitor:
 
     def on_refused(self, endpoint: Endpoint, now: float) -> Sequence[Step]:
         """Handle a refused or reset connection to this endpoint."""
-        self._discard_if_stalled(now)
         edge = self.edges.get(endpoint)
         if edge is None:
             return NOTHING
@@ -316,7 +315,6 @@ class Monitor:
 
     def probe_soon(self, endpoint: Endpoint, now: float) -> None:
         """Probe this subject as soon as the retry interval allows."""
-        self._discard_if_stalled(now)
         edge = self.edges.get(endpoint)
         if edge is not None and edge.phase == IDLE:
             edge.deferred = inf
@@ -456,14 +454,3 @@ class Monitor:
     def _rebuild_heap(self) -> None:
         self._heap = sorted((edge.at, order, edge) for order, edge in enumerate(self.edges.values()))
         self._order = len(self._heap)
-
-    def _discard_if_stalled(self, now: float) -> None:
-        """Restart the probes if this process woke too late to tell a slow subject from its own delay."""
-        if not self._heap or now - self._heap[0][0] <= self._settings.probe_timeout:
-            return
-        self._stats["stalls"] += 1
-        for edge in self.edges.values():
-            if edge.phase != IDLE and self._delays.voids(edge, now):
-                edge.phase, edge.deferred, edge.at = IDLE, inf, self._next_tick(now)
-            edge.at = max(edge.at, now)
-        self._rebuild_heap()

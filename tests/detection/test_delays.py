@@ -82,18 +82,6 @@ def test_late_answers_are_the_networks_unless_a_timer_was_late_too(busy_at, queu
     assert delays.answer_timeout(100) == pytest.approx(3.3 + queueing)
 
 
-@pytest.mark.parametrize(
-    ("gossiped_at", "busy_at", "queueing"), [(-11.9, 0, 2), (-12.1, 0, 0), (0, -24.1, 0)]
-)
-def test_a_small_cluster_has_queues_only_while_it_is_busy_and_keeps_gossiping(gossiped_at, busy_at, queueing):
-    delays = Delays(LAN)
-    delays.watch(2, (), [at(1)])
-    delays.on_timer(busy_at - 0.01, busy_at)
-    delays.on_gossip(gossiped_at)
-    delays.on_answer(at(1), 2.3, 0.0)
-    assert delays.queueing == pytest.approx(queueing)
-
-
 @pytest.mark.parametrize("slow", [1, 10])
 def test_drained_queues_and_late_timers_fade_at_the_pace_of_the_probes(slow):
     delays = Delays(Settings.lan(probe_interval=slow, probe_timeout=0.6 * slow))

@@ -103,16 +103,6 @@ def test_the_trouble_of_a_subject_that_answers_in_between_began_four_misses_ago(
     assert is_worse(links, ONE, 7.0) is worse
 
 
-@pytest.mark.parametrize(("answers", "worse"), [(WINDOW - 1, False), (WINDOW, True)])
-def test_trouble_after_a_calm_is_not_compared_with_earlier_noise(answers, worse):
-    links = watched()
-    miss(links, OTHERS, 3, answer_at=1.0)
-    answer(links, [ONE], answers)
-    miss(links, [ONE], 4, at=5.0)
-    answer(links, OTHERS[:1], at=6.0, late=True)
-    assert is_worse(links, ONE, 7.0) is worse
-
-
 @pytest.mark.parametrize("interval", [1.0, 2.0])
 def test_noise_explains_nothing_for_longer_than_the_window(interval):
     links, end = watched(interval=interval), WINDOW * interval
@@ -172,15 +162,6 @@ def test_misses_leave_the_window():
     assert not is_worse(links, ONE, 2.0)
 
 
-@pytest.mark.parametrize(("late", "noisy"), [([1, 1], False), ([3], False), ([2, 1], True)])
-def test_noise_is_a_trouble_of_three_among_a_quarter_of_the_subjects(late, noisy):
-    links = watched()
-    for subject, times in zip(OTHERS, late, strict=False):
-        answer(links, [subject], times, late=True)
-    assert is_noisy(links, 2.0) is links.excuses(ONE, 2.0, 2.0) is noisy
-    assert not is_noisy(links, 2.0, besides=OTHERS[0])
-
-
 def test_noise_explains_only_reports_whose_misses_it_has_lasted_into():
     links = watched()
     miss(links, OTHERS, 1, answer_at=1.0)
@@ -196,15 +177,6 @@ def test_reports_and_objections_pass_the_same_test(reported_at, late, excuses):
     answer(links, [ONE], late, late=True)
     miss(links, [ONE], 2)
     assert links.excuses(ONE, 2.0, reported_at) is excuses
-
-
-@pytest.mark.parametrize("late", [False, True])
-def test_an_observer_objects_for_a_subject_that_answers_in_time_again(late):
-    links = watched(3)
-    miss(links, OTHERS[:3], 1, answer_at=1.0)
-    miss(links, [ONE], 8)
-    answer(links, [ONE], RECOVERED_AFTER, late=late)
-    assert links.excuses(ONE, 2.0, 2.0) is not late
 
 
 def test_the_network_is_degraded_when_most_answer_late_repeatedly_and_until_the_noise_ends():
@@ -248,6 +220,15 @@ def test_the_network_stays_degraded_while_a_quarter_answer_late(subjects, late, 
     assert links.is_degraded(2.0 + MEMORY * 0.5) is stays
 
 
+@pytest.mark.parametrize(("late", "noisy"), [([1, 1], False), ([3], False), ([2, 1], True)])
+def test_noise_is_a_trouble_of_three_among_a_quarter_of_the_subjects(late, noisy):
+    links = watched()
+    for subject, times in zip(OTHERS, late, strict=False):
+        answer(links, [subject], times, late=True)
+    assert is_noisy(links, 2.0) is links.excuses(ONE, 2.0, 2.0) is noisy
+    assert not is_noisy(links, 2.0, besides=OTHERS[0])
+
+
 @pytest.mark.parametrize("recovers", OTHERS[:2], ids=["after a miss", "after a late answer"])
 def test_trouble_counts_for_one_window_of_probes(recovers):
     links = watched()
@@ -265,14 +246,6 @@ def test_the_misses_before_a_report_are_counted_in_probe_intervals(reported_at, 
     answer(links, OTHERS, late=True)
     answer(links, OTHERS, 2)
     assert is_noisy(links, 4.0, reported_at=reported_at) is noisy
-
-
-def test_a_calm_leaves_nothing_of_the_earlier_noise():
-    links = watched()
-    answer(links, OTHERS, 2, late=True)
-    answer(links, [ONE], WINDOW)
-    miss(links, [ONE], 1)
-    assert not is_noisy(links, 2.0, ONE)
 
 
 def test_the_trouble_of_a_subject_is_no_noise_that_excuses_it():
@@ -301,16 +274,6 @@ def test_a_subject_recovers_only_by_the_answers_after_its_failure(is_refused):
         assert is_worse(links, ONE, 2.0)
         answer(links, [ONE])
     assert not is_worse(links, ONE, 2.0)
-
-
-@pytest.mark.parametrize("lates", [(False, False, True), (False, True, False)])
-def test_only_the_last_answer_of_a_recovered_subject_must_be_in_time(lates):
-    links = watched()
-    miss(links, OTHERS, 1, answer_at=1.0)
-    miss(links, [ONE], 8)
-    for late in lates:
-        answer(links, [ONE], late=late)
-    assert links.excuses(ONE, 2.0, 2.0) is not lates[-1]
 
 
 @pytest.mark.parametrize(("rest", "misses"), [(1, 8), (2, 4), (3, 3), (4, 2), (6, 2)])
@@ -369,32 +332,15 @@ def test_a_silence_of_one_interval_is_no_outage():
 
 
 @pytest.mark.parametrize(
-    ("others", "silent", "sender", "was_missing", "ends"),
-    [
-        (3, 3, ONE, False, True),
-        (3, 2, ONE, False, False),
-        (3, 3, OTHERS[2], True, False),
-        (3, 3, OTHERS[-1], False, False),
-        (3, 3, OTHERS[-1], True, True),
-        (0, 1, ONE, True, False),
-    ],
+    ("others", "silent", "sender", "ends"),
+    [(3, 3, ONE, True), (3, 2, ONE, False), (3, 3, OTHERS[2], False), (0, 1, ONE, False)],
 )
-def test_an_outage_takes_a_majority_and_ends_when_one_of_it_is_heard(
-    others, silent, sender, was_missing, ends
-):
+def test_an_outage_takes_a_majority_and_ends_when_one_of_it_answers(others, silent, sender, ends):
     links = watched(others)
     links.minority = 2
     miss(links, [ONE, *OTHERS][:silent], 1)
-    links.on_message(sender, 5.0, was_missing=was_missing)
+    links.on_heard(sender, 5.0, resent=False)
     assert links.may_be_stalled(ONE, 5.0) is ends
-
-
-def test_a_member_that_hears_others_but_gets_no_answers_excuses_them_only_once():
-    links = watched(1)
-    miss(links, [ONE, OTHERS[0]], 1)
-    for now in (2.0, 7.0):
-        links.on_message(ONE, now, was_missing=False)
-    assert [links.may_be_stalled(ONE, now) for now in (7.9, 8.0)] == [True, False]
 
 
 @pytest.mark.parametrize(("failed_at", "excused"), [(7.9, False), (8.0, True)])
@@ -416,13 +362,6 @@ def test_a_new_subject_is_not_slow_after_two_missed_probes():
     for at in (0.0, 1.0):
         miss(links, OTHERS[:1], 1, at=at, answer_at=at + 0.9)
     assert is_noisy(links, 2.0, ONE)
-
-
-def test_a_member_that_is_no_subject_ends_no_outage_by_default():
-    links = watched(1)
-    miss(links, [ONE, OTHERS[0]], 1)
-    links.on_message(OTHERS[-1], 5.0)
-    assert not links.may_be_stalled(ONE, 5.0)
 
 
 @pytest.mark.parametrize(("slow", "is_apart"), [(2, False), (3, True)])

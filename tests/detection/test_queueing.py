@@ -2,10 +2,9 @@
 
 import pytest
 
-from rapid.overlay.configuration import Configuration
 from rapid.settings import Settings
 
-from .monitor_harness import LAN, Bench, at, member
+from .monitor_harness import LAN, Bench, at
 
 
 def delayed(rtt, size=60):
@@ -66,13 +65,11 @@ def test_probes_do_not_pile_up_behind_connections_that_are_opening():
 
 
 @pytest.mark.parametrize("size", [LAN.full_mesh_limit, LAN.full_mesh_limit + 1])
-def test_a_small_cluster_keeps_its_timeouts(size):
+def test_a_small_cluster_sees_queues_and_keeps_the_timeouts_of_its_fallbacks(size):
     bench = delayed(2.3, size)
     bench.run(30)
     assert bench.delays.patience(bench.now) == (12 if size > LAN.full_mesh_limit else 1)
-    few = Configuration.of(bench.configuration.cluster_id, 2, map(member, range(3)), LAN.k)
-    bench.monitor.configure(few, at(0), bench.now)
-    assert bench.delays.queueing == 0
+    assert bench.delays.queueing == pytest.approx(2)
 
 
 def test_members_open_their_connections_in_turn_after_a_bulk_join():

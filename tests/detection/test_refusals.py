@@ -194,7 +194,7 @@ def test_a_busy_observer_seldom_probes_a_subject_that_it_has_reported_for_refusa
     bench = Bench()
     bench.subjects[bench.one].refuses_from = 0.0
     bench.until_verdict(bench.one)
-    bench.delays.recent_lag = lambda now: lag
+    bench.delays._recent_lag = lambda now: lag
     bench.run(30.0)
     *_, before, last = bench.sent(bench.one)
     assert last - before == pytest.approx(pause)

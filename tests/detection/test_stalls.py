@@ -2,80 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from math import inf
 
 import pytest
 
+from rapid.detection.edge import PROBED
 from rapid.detection.failure_detector import (
     ConsecutiveDetector,
     FailureDetectorFactory,
     PhiAccrualDetector,
     WindowedDetector,
 )
-from rapid.overlay.member import NodeId
 from rapid.settings import Settings
 
 from .monitor_harness import SLACK, Bench, with_every_detector
 
 
-def wake(bench: Bench) -> None:
-    bench.monitor.wake(bench.now)
-
-
-def hear_an_ack(bench: Bench) -> None:
-    edge = bench.edge(bench.one)
-    bench.follow(bench.monitor.on_answered(bench.one, edge.subject.node_id, edge.sequence, bench.now))
-
-
-def hear_of_another_process(bench: Bench) -> None:
-    bench.follow(
-        bench.monitor.on_answered(bench.one, NodeId(b"z" * 16), bench.edge(bench.one).sequence, bench.now)
-    )
-
-
-def hear_a_refusal(bench: Bench) -> None:
-    bench.follow(bench.monitor.on_refused(bench.one, bench.now))
-
-
-def hear_a_failed_check(bench: Bench) -> None:
-    edge = bench.edge(bench.one)
-    bench.follow(
-        bench.monitor.on_health_checked(bench.one, edge.subject.node_id, edge.sequence, False, bench.now)
-    )
-
-
-WAYS_TO_NOTICE = [wake, hear_an_ack, hear_of_another_process, hear_a_refusal, hear_a_failed_check]
-
-
-@pytest.mark.parametrize("notice", WAYS_TO_NOTICE)
 @pytest.mark.parametrize("sleep", [1.0, 10.0])
 @pytest.mark.parametrize(
     "failure_detector", [WindowedDetector(1, 1), ConsecutiveDetector(1), PhiAccrualDetector()]
 )
-def test_outcomes_during_a_members_own_stall_do_not_count(
-    failure_detector: FailureDetectorFactory, sleep: float, notice: Callable[[Bench], None]
+def test_a_stall_fails_no_probe_that_was_on_its_way(
+    failure_detector: FailureDetectorFactory, sleep: float
 ) -> None:
     bench = Bench(make_failure_detector=failure_detector)
     bench.run(20.0)
     for subject in bench.subjects.values():
-        subject.silent_from = bench.now
-    # probes to all of them are on their way when it falls asleep
-    asked = len(bench.probes) + len(bench.subjects)
-    while len(bench.probes) < asked:
-        for endpoint in bench.subjects:
-            bench.monitor.probe_soon(endpoint, bench.now)
-        bench.run(0.1)
-    recorded = {endpoint: bench.edge(endpoint).outcomes for endpoint in bench.subjects}
+        subject.rtt = 0.2
+    while not all(bench.edge(endpoint).phase == PROBED for endpoint in bench.subjects):
+        bench.run(0.01)
     bench.sleep(sleep)
-    for subject in bench.subjects.values():
-        subject.silent_from = inf
-    notice(bench)
-    assert bench.stats["stalls"] == 1
-    assert recorded == {endpoint: bench.edge(endpoint).outcomes for endpoint in bench.subjects}
-    began = bench.now
-    bench.run(1.0)
-    assert all(bench.sent(endpoint, since=began) for endpoint in bench.subjects)
+    bench.follow(bench.monitor.wake(bench.now))  # timers come before the answers that have waited
     bench.run(5.0)
     assert bench.verdicts == {}
     assert bench.stats["stalls"] == 1

@@ -136,7 +136,6 @@ class Agreement:
     def receive(self, batch: GossipBatch, now: float) -> bool:
         """Merge a peer's proposals and statements; return whether another coordinator has begun a round."""
         source, conflicts, began = batch.sender, self.instance.conflicts, False
-        count = self._gossip.count
         for cut in batch.proposals:
             self._store_proposal(cut, source, now)
         for prepare in batch.prepares:
@@ -155,9 +154,6 @@ class Agreement:
             valid = self._are_voters(vote.voters) and (vote.rank == FAST or self._is_plausible(vote.rank))
             if valid and (new := self.instance.add_vote(vote)):
                 self._gossip.append(Vote(vote.rank, vote.digest, new), source, now)
-        if self._gossip.count > count and not self._are_few and self._delays.lag(now):
-            # the present round is slow but advancing, and another would void its work
-            self._round_at = max(self._round_at, now + self._next_round_delay(now))
         if self.instance.conflicts > conflicts:
             self._stats["rejected:conflicting_vote"] += self.instance.conflicts - conflicts
         return began
@@ -226,7 +222,7 @@ class Agreement:
                 self._gossip.append(statement, None, now)
         if pending and self._lease.is_needed(now):
             if self._are_few:
-                self._gossip.flush(now, even_if_busy=True)
+                self._gossip.flush(now)
             elif self.instance.n <= DIRECT_LIMIT or not self._delays.lag(now):
                 self._send_directly([one for one in pending if one.rank > FAST])
         self._hurry_round(now)

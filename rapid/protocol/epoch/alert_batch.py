@@ -29,8 +29,6 @@ class AlertBatch:
         self._series = 0
         self._alerts: list[Alert] = []
         self._first = inf
-        self.is_urgent: bool = False
-        """Whether the last alert reports a failure, and has waited for others already."""
         self.due: float = inf
 
     def __len__(self) -> int:
@@ -54,7 +52,6 @@ class AlertBatch:
         planned = alert.status in (Status.UP, Status.UPDATED, Status.LEAVING)
         is_calm = now >= self._single_from or alert.subject.endpoint == self._changed
         is_single = has_waited or (len(self._alerts) == 1 and planned and is_calm)
-        self.is_urgent = has_waited and not planned
         self._extend(self._settings.join_idle_window if is_single else self._settings.batch_idle_window, now)
 
     def expect_more(self, now: float) -> None:

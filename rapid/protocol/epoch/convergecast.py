@@ -18,9 +18,6 @@ from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, Go
 
 PROPOSAL_FANOUT = 3
 """The number of subjects to which a member passes a proposal. It only has to reach a fast quorum."""
-GATHERING_PER_LAG = 0.5
-"""The part of its lag for which a busy member gathers more entries for its parent. These pauses add up along
-the tree. Queueing does not count: queues gather entries by themselves, and may have drained by now."""
 
 
 class Convergecast:
@@ -31,8 +28,7 @@ class Convergecast:
     same way. A member thus sends a few messages per change, where flooding takes several rounds.
 
     Anything else ends this phase, and the gossip floods all entries: a second proposal, a classic round, a
-    write, flooded gossip of a peer, the failure of most subjects, or a timeout without a proposal or without
-    a decision.
+    write, flooded gossip of a peer, or a timeout without a proposal or without a decision.
     """
 
     def __init__(
@@ -144,7 +140,6 @@ class Convergecast:
             if self._is_needed(entry):
                 self._entries.append(entry)
                 pause = GATHERING * self._context.settings.gossip_interval
-                pause += GATHERING_PER_LAG * self._delays.recent_lag(now)
                 self._send_at = min(
                     self._send_at, max(now, self._last + pause) if source is None else now + pause
                 )

@@ -158,7 +158,6 @@ class Epoch:
         if self.batch:
             self._backlog += self.batch.take()
             self._step(now)
-            self.gossip.flush(now)
 
     @property
     def due(self) -> float:
@@ -264,7 +263,6 @@ class Epoch:
             if 2 * own.rings_down > self._settings.k or not self.votes:
                 # the check's random sync also resends a non-voter's reports
                 self._quorum_check.doubt(now)
-                self._flood(now)  # the root is likely to be out of reach as well
         is_alone = is_alone and not self.batch and self.detector.reveals_others(subject.endpoint)
         self.batch.add(alert, now, has_waited=is_alone or own.is_repeated(alert))
 
@@ -303,15 +301,12 @@ class Epoch:
     def receive(self, batch: GossipBatch, now: float) -> None:
         """Merge a peer's gossip about this epoch."""
         source, count = batch.sender, self.gossip.count
-        if not batch.collected:
-            self._flood(now)
+        if self._convergecast is not None and not batch.collected:
+            self._convergecast.end(now)
         if not self.awaits_majority:  # gossip may have waited for this address since before the restart
             self._quorum_check.on_heard(source, now)
-        was_unreachable = self._sweep is not None and self._sweep.on_heard(source, now)
-        if was_unreachable:
+        if self._sweep is not None and self._sweep.on_heard(source, now):
             self._report_sweep(source, now)
-        # the alerts of an outage arrive before any answer; but a few voters may outlive all their subjects
-        self._links.on_message(source, now, was_missing=was_unreachable or self.configuration.all_vote)
         for alert in batch.alerts:
             if not self.detector.knows(alert):
                 self._add_alert(alert, source, now)
@@ -341,7 +336,6 @@ class Epoch:
             return
         member = self.configuration.member(peer)
         if member is not None and member.node_id == node_id and self._sweep.on_heard(peer, now):
-            self._links.on_message(peer, now, was_missing=True)
             self._report_sweep(peer, now)
 
     def expire_report(self, peer: Endpoint, now: float) -> None:
@@ -410,12 +404,6 @@ class Epoch:
         self._backlog += alerts
         self._proposer.on_own_alerts(alerts, now)
         self._step(now)
-        if self.batch.is_urgent:
-            self.gossip.flush(now)
-
-    def _flood(self, now: float) -> None:
-        if self._convergecast is not None:
-            self._convergecast.end(now)
 
     def _step(self, now: float) -> None:
         """Pass some alerts of the backlog to the cut detector, and evaluate them after the last."""

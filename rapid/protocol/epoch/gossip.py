@@ -20,17 +20,12 @@ from rapid.protocol.messages import GossipBatch
 
 GossipEntry = Alert | Cut | Value | Statement
 QUICK_BATCHES = 3
-"""The number of initial batches of an epoch that are sent without a pause, unless they report failures. A
-single join, departure or update needs no more."""
+"""The number of initial batches of an epoch that are sent without a pause. A single change needs no more."""
 GATHERING = 0.1
 """The fraction of an interval for which a forwarded entry waits for others."""
 MESH_DELAY = 4
 """Intervals before an entry is forwarded in a full mesh. Its source has already sent it to everyone, so
 forwarding only covers broken links."""
-FAILURE_BATCH_DELAY = 2
-"""A failure report waits this many intervals for others, because several observers report each failure."""
-FAILURE_MIN_GAP = 4
-"""The shortest pause between two batches with failure reports, in intervals."""
 DIVERSION_TIMEOUT = 2
 """How long entries may be diverted before and after a proposal, as a multiple of ``fast_round_timeout``."""
 COMPACTION = 64
@@ -42,8 +37,7 @@ class Gossip:
 
     In the first batches, the entries of this member leave at once, and those of others after a moment. Later
     batches leave ``interval`` seconds after the one before at the earliest, so that entries which arrive in
-    between travel together. Failure reports wait for the reports of other observers. A member that lags
-    waits longer in any case.
+    between travel together, and later still if the member lags.
 
     The first ``fanout`` neighbours receive the batches, by default all. ``due`` is the next time to
     :meth:`wake`. ``digest`` has 64 bits, which are equal at two members that know the same entries, in
@@ -109,22 +103,16 @@ class Gossip:
         if self.divert is not None:
             self.divert(entry, source, now)
         elif self.neighbours and self.due > now:
-            down = isinstance(entry, Alert) and entry.status is DOWN
-            if source is not None and self._mesh:
-                intervals: float = MESH_DELAY
-            elif down:
-                intervals = FAILURE_BATCH_DELAY
-            else:
-                intervals = 0 if source is None else GATHERING
+            intervals = 0 if source is None else MESH_DELAY if self._mesh else GATHERING
             soonest = now + intervals * self._interval
-            if down or self._batches >= QUICK_BATCHES:
+            if self._batches >= QUICK_BATCHES:
                 soonest = max(soonest, self._last + self._pause_before(entry, now))
             self.due = min(self.due, soonest)
 
-    def flush(self, now: float, *, even_if_busy: bool = False) -> None:
-        """Send the entries so far without waiting for others, unless this member is busy."""
+    def flush(self, now: float) -> None:
+        """Send the entries so far without waiting for others, even if this member lags."""
         if self.divert is None:
-            self.due = min(self.due, now if even_if_busy else now + self._delays.gossip_pause(now))
+            self.due = min(self.due, now)
 
     def flood(self, now: float) -> None:
         """Stop diverting entries, and send the neighbours all of them."""
@@ -176,8 +164,6 @@ class Gossip:
         self.due = inf
         self._last = now
         self._batches += 1
-        if self._batches > QUICK_BATCHES:
-            self._delays.on_gossip(now)
         end = len(self._log)
         batches: dict[int, GossipBatch | None] = {}
         sources: dict[int, set[Endpoint | None]] = {}
@@ -249,11 +235,8 @@ class Gossip:
 
     def _pause_before(self, entry: GossipEntry, now: float) -> float:
         """Return the least time between the last batch and one with this entry, in seconds."""
-        if not isinstance(entry, Alert):  # half as long, because members wait for each other's votes
-            return max(self._interval, self._delays.gossip_pause(now) / 2)
-        return max(
-            self._interval * (FAILURE_MIN_GAP if entry.status is DOWN else 1), self._delays.gossip_pause(now)
-        )
+        share = 1.0 if isinstance(entry, Alert) else 0.5  # members wait for each other's votes
+        return max(self._interval, share * self._delays.gossip_pause(now))
 
     def full_state(self, complete: bool) -> GossipBatch:
         """Return a batch with all entries, to synchronise with a peer.

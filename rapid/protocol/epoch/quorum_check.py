@@ -7,7 +7,6 @@ from math import inf
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.detection.cut_detector import CutDetector
-from rapid.detection.delays import PAUSE_PER_LAG
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, NodeId
@@ -205,9 +204,6 @@ class QuorumCheck:
         drawn = self._sync.draw(
             () if asks_all else detector.failing, now, self._delays.lag(now), lost=self.lost
         )
-        self._sync.due += min(
-            PAUSE_PER_LAG * self._delays.queueing, self._timeout
-        )  # each needs a new connection
         if drawn is not None:
             self.silent.setdefault(drawn, now)
         self._reschedule()

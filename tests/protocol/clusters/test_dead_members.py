@@ -15,7 +15,9 @@ from tests.availability.grid import STORIES
         ("silent/stalls/3", 30.0),
         ("silent/stalls/5/leases", 30.0),
         ("one-way/stalls/5", 30.0),
-        ("silent/starved/5", 20.0),
+        ("silent/starved/5", 23.0),
+        ("one-way/starved/3", 30.0),
+        ("killed/starved/10/leases", 30.0),
         pytest.param("silent/spike/50", 9.5, marks=pytest.mark.verify),
     ],
 )

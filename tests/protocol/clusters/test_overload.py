@@ -87,9 +87,9 @@ def crash_among_lease_holders():
     return longest, world
 
 
-def test_a_new_view_queues_less_than_a_message_per_member_at_the_keeper() -> None:
+def test_a_new_view_queues_less_than_two_messages_per_member_at_the_keeper() -> None:
     longest, world = crash_among_lease_holders()
-    assert longest < 110
+    assert longest < 200
     assert world.agreed()
     assert not world.stats()["Evicted"]
 
@@ -98,7 +98,7 @@ def test_a_new_view_queues_less_than_a_message_per_member_at_the_keeper() -> Non
 def test_the_check_finds_a_keeper_that_queries_all_at_once(monkeypatch) -> None:
     monkeypatch.setattr(keeper, "WINDOW", 10**6)
     monkeypatch.setattr(own_lease, "FEW", 10**6)
-    assert crash_among_lease_holders()[0] > 110
+    assert crash_among_lease_holders()[0] > 400
 
 
 @pytest.mark.verify

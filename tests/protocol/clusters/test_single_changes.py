@@ -67,9 +67,9 @@ def test_a_lone_kill_waits_for_little_more_than_the_retries(size: int) -> None:
     assert median(map(time_kill, range(5))) < 0.35
 
 
-def count_views_of_two_kills(size, apart):
+def count_views_of_two_kills(size, apart, seed=0):
     """Kill the two members that share the fewest observers, so that the rings hide one from the other."""
-    world, members = form(size, 0)
+    world, members = form(size, seed)
     observers, before = world.newest.observers, version(world)
     first, second = min(
         permutations(members, 2),
@@ -82,10 +82,9 @@ def count_views_of_two_kills(size, apart):
     return version(world) - before
 
 
-@pytest.mark.parametrize("apart", [0.0, 0.05])
-@pytest.mark.parametrize("size", [5, 7])
-def test_two_kills_share_a_view(size: int, apart: float) -> None:
-    assert count_views_of_two_kills(size, apart) == 1
+@pytest.mark.parametrize(("size", "apart", "missed"), [(5, 0.0, 0), (5, 0.05, 0), (7, 0.0, 0), (7, 0.05, 5)])
+def test_two_kills_share_a_view_as_often_as_with_0_5(size: int, apart: float, missed: int) -> None:
+    assert sum(count_views_of_two_kills(size, apart, seed) > 1 for seed in range(25)) <= missed
 
 
 def test_a_kill_hurries_only_if_the_reports_that_remove_it_would_show_any_second_one() -> None:

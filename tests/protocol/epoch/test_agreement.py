@@ -616,11 +616,3 @@ def overloaded(size):
 @pytest.mark.parametrize(("size", "factor"), [(5, 1), (60, 12)])
 def test_many_voters_behind_queues_give_the_fast_round_more_time(size, factor):
     assert 0 <= overloaded(size).agreement.due - factor * TIMEOUT <= STAGGER
-
-
-@pytest.mark.parametrize(("size", "voted", "waits"), [(60, 1, True), (60, 0, False), (5, 1, False)])
-def test_a_new_vote_postpones_the_next_round_of_many_busy_voters(size, voted, waits):
-    voter = overloaded(size)
-    due = voter.agreement.due
-    voter.hears(0.9, votes=(Vote(FAST, JOIN.digest, bits(voted)),))
-    assert (voter.agreement.due > due) == waits

@@ -193,12 +193,12 @@ def test_a_proposal_spreads_with_its_own_alerts_and_the_rest_goes_to_the_parent(
     assert member.epoch.informed(removal(later)) == set()
 
 
-def test_a_busy_member_gathers_and_waits_longer():
+def test_a_busy_member_waits_longer_before_it_floods():
     member = Proband()
     member.context.delays.watch(60, (), ())
     member.context.delays.on_timer(0.9, 1.0)
     member.receive(1.0, alerts=(down(member.others[0]),))
-    assert [at for at, _, _ in member.run(8.0)][:2] == pytest.approx([1.055, 7.467], abs=0.001)
+    assert [at for at, _, _ in member.run(8.0)][:2] == pytest.approx([1.005, 7.467], abs=0.001)
 
 
 def test_queues_that_were_measured_earlier_do_not_hold_up_each_hop():
@@ -260,14 +260,6 @@ def test_anything_unusual_ends_the_collection_at_once(entries):
     member.receive(1.0, **entries)
     assert {(at, batch.collected) for at, _, batch in member.run(1.1)} == {(1.0, False)}
     assert member.context.stats["gossip_floods"] == 1
-
-
-def test_a_member_that_is_cut_off_from_most_subjects_does_not_wait_for_the_root():
-    member = Proband()
-    for ring, subject in enumerate(VIEW.subjects(member.me)[:6]):
-        assert member.context.stats["gossip_floods"] == 0
-        member.epoch.alert(VIEW.member(subject), Status.DOWN, 1 << ring, 1.0)
-    assert {batch.collected for _, _, batch in member.run(1.3)} == {False}
 
 
 def proposed_at(root, arrivals):

@@ -73,13 +73,6 @@ def test_an_echoed_report_stands_until_the_subject_has_answered_anew():
     assert not alone.stats["reports_withdrawn"]
 
 
-@pytest.mark.parametrize(("level", "reviews"), [(4, 0), (3, 1)])
-def test_noise_delays_the_expiry_of_a_subject_only_when_all_members_can_object(level, reviews):
-    alone, _ = with_unstable_subject(noisy=True, level=level)
-    alone.run(2 * REVIEW + 0.1)
-    assert alone.stats["unstable_subjects_expired"] == reviews
-
-
 @pytest.mark.parametrize(
     ("reason", "cut", "withdraws"),
     [
@@ -387,14 +380,13 @@ def test_a_member_that_was_cut_off_withdraws_all_reports_at_the_first_answer(sil
     for number in subjects[: silent or None]:
         links.record(at(number), -3.0, answered=False)
         alone.report(number, 1.0)
-    links.on_message(at(subjects[0]), 1.1)
+    links.on_heard(at(subjects[0]), 1.1, resent=False)
     alone.epoch.on_ack(at(subjects[0]), alone.member(subjects[0]).node_id, 1.1)
     assert alone.stats["reports_withdrawn"] == (0 if silent else len(subjects))
 
 
 @pytest.mark.parametrize(("case", "waits"), [("silent", True), ("ended", False), ("leaving", False)])
-@pytest.mark.parametrize("sender", [1, 3], ids=["a subject", "another member"])
-def test_after_an_outage_only_the_removal_of_a_silent_member_waits(case, waits, sender):
+def test_after_an_outage_only_the_removal_of_a_silent_member_waits(case, waits):
     alone = member()
     links = alone.context.delays.links
     links.watch((), [at(1), at(2)])
@@ -403,7 +395,8 @@ def test_after_an_outage_only_the_removal_of_a_silent_member_waits(case, waits, 
     if case == "ended":
         links.on_ended(at(2))
     status = Status.LEAVING if case == "leaving" else Status.DOWN
-    alone.hears(5.0, sender, alerts=(alone.down(2)._replace(status=status),))
+    links.on_heard(at(1), 5.0, resent=False)
+    alone.hears(5.0, 1, alerts=(alone.down(2)._replace(status=status),))
     alone.run(13.9)
     assert (alone.epoch.agreement.proposal is None) is waits
     alone.run(14.2)

@@ -379,20 +379,15 @@ def test_a_member_that_lags_still_sends() -> None:
     assert len(log.sent) == 1
 
 
-def test_the_first_report_of_a_failure_waits_for_no_earlier_batch() -> None:
-    assert Log(at(1)).learn(REPORTS[0]).gossip.due == pytest.approx(0.1)
+def test_the_first_report_of_a_failure_leaves_at_once() -> None:
+    assert Log(at(1)).learn(REPORTS[0]).gossip.due == 0
 
 
-def test_a_report_of_a_failure_waits_for_further_ones() -> None:
+def test_a_flush_waits_for_no_lag(monkeypatch):
     log = Log(at(1)).after_quick_batches()
-    log.gossip.append(Alert(at(2), VICTIM, Status.DOWN, 1), None, 7.0)
-    log.gossip.append(Alert(at(3), VICTIM, Status.DOWN, 2), None, 7.09)
-    assert log.gossip.due == pytest.approx(7.1)
-    log.gossip.wake(log.gossip.due)
-    log.gossip.append(Alert(at(4), VICTIM, Status.DOWN, 4), None, 7.11)
-    assert log.gossip.due == pytest.approx(7.3)
-    log.gossip.append(Vote(FAST, DIGEST, 1), None, 7.12)
-    assert log.gossip.due == pytest.approx(7.15), "nobody waits for votes"
+    monkeypatch.setattr(Delays, "lag", lambda _, now: 0.1)
+    log.gossip.flush(1.0)
+    assert log.gossip.due == 1.0
 
 
 @pytest.mark.parametrize(
@@ -550,12 +545,3 @@ def test_diverted_entries_reach_the_neighbours_only_with_the_flood() -> None:
     log.gossip.flood(4.0)
     assert (log.gossip.divert, log.gossip.due) == (None, 4.0)
     assert log.flush() == [(at(1), batch), (at(2), batch)]
-
-
-@pytest.mark.parametrize(("options", "waits"), [({}, True), ({"even_if_busy": True}, False)])
-def test_a_busy_member_delays_a_flush_unless_it_is_urgent(options, waits, monkeypatch):
-    log = Log(at(1))
-    monkeypatch.setattr(Delays, "lag", lambda _, now: 0.1)
-    log.gossip.flush(1.0, **options)
-    assert log.gossip.due == 1.0 + waits * log.delays.gossip_pause(1.0)
-    assert log.delays.gossip_pause(1.0) > 0

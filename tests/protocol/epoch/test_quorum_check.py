@@ -448,13 +448,11 @@ def test_the_subjects_stand_for_the_majority_only_while_few_members_fail(removed
     assert (timeouts_until_lost(checked, Cut.of(gone), checked.view.subjects(at(0))) > 1) is waits
 
 
-def test_behind_queues_a_member_asks_rarely_and_keeps_the_quorum_until_they_drain():
+def test_behind_queues_a_member_keeps_the_quorum_until_they_drain():
     checked = Checked(60)
     queue_up(checked.delays, 1.0, 0.0)
     checked.check.doubt(0.0)
     checked.run(4 * TIMEOUT)
-    (first, _), (second, _), *_ = checked.exchanged
-    assert second - first > 8
     assert not checked.check.lost
     queue_up(checked.delays, 0.0, 4 * TIMEOUT)
     checked.run(6 * TIMEOUT)
