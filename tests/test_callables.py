@@ -123,7 +123,7 @@ def test_a_slip_in_a_function_for_an_integration_is_refused_at_once():
 
 @pytest.mark.skipif(sys.version_info < (3, 14), reason="earlier versions evaluate annotations at once")
 def test_an_annotation_may_name_what_only_type_checkers_import():
-    async def check(member: OnlyForTypeCheckers):  # noqa: F821
+    async def check(member: OnlyForTypeCheckers):  # noqa: F821 - that is the case
         return True
 
     Cluster(LISTEN, health_check=check)

@@ -233,7 +233,7 @@ async def test_an_exception_that_the_span_of_a_background_task_has_is_not_record
     network, spans, monkeypatch
 ):
     async def traced_call(self):
-        with tracer.start_as_current_span("BackgroundTask"):  # noqa: F821
+        with tracer.start_as_current_span("BackgroundTask"):  # noqa: F821 - it gets the globals below
             await self.func()
 
     # what OpenTelemetry's instrumentation of FastAPI installs
