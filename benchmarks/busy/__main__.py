@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import random
 import secrets
 import subprocess
 import sys
@@ -27,7 +28,7 @@ from benchmarks.output import Result, record
 from rapid.bench.addresses import free_addresses
 
 ROOT = Path(__file__).parents[2]
-LOADS = ("loop", "uvloop", "threads", "blocking", "json", "fastapi", "long", "idle")
+LOADS = ("loop", "uvloop", "threads", "blocking", "json", "fastapi", "long", "frozen", "idle")
 SETTLE = 5.0
 """Seconds between the complete view and the load, in which the jobs start."""
 
@@ -79,15 +80,19 @@ def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Re
             return
         time.sleep(SETTLE)
         while True:
+            time.sleep(random.uniform(0, 2) * (load == "frozen"))  # members probe at fixed ticks
+            began = time.monotonic()
             for commands, _ in members:
                 commands.write(b"go\n")
             lines = [output.readline() for _, output in members]
             if not all(lines):
                 yield Result("busy", system, SIZE, {}, load, "a process has ended")
                 return
-            yield Result(
-                "busy", system, SIZE, summarize([json.loads(line) for line in lines], options.busy), load
-            )
+            figures = [json.loads(line) for line in lines]
+            values = summarize(figures, options.busy)
+            if "removed_at_ms" in figures[0]:
+                values["first_removal_seconds"] = figures[0]["removed_at_ms"] / 1000 - began
+            yield Result("busy", system, SIZE, values, load)
 
 
 def summarize(figures: list[dict[str, float]], busy: int) -> dict[str, float]:

@@ -44,6 +44,8 @@ class Load:
                 await self._repeat_on_loop(self._parse, 0)
             case "long":
                 await self._repeat_on_loop(self._hold, LONG_PAUSE)
+            case "frozen":
+                await self._freeze()
             case "threads":
                 await self._repeat_on_threads(self._compute, THREADS)
             case "blocking":
@@ -72,6 +74,12 @@ class Load:
     def _hold(self) -> None:
         ctypes.PyDLL(None).sleep(LONG_CALL)  # PyDLL keeps the GIL
         self._units.append(None)
+
+    async def _freeze(self) -> None:
+        """Stop this process for half of the time. It joins again in the other half."""
+        script = f"kill -STOP $PPID; sleep {self._seconds / 2}; kill -CONT $PPID"
+        await (await asyncio.create_subprocess_exec("sh", "-c", script)).wait()
+        await asyncio.sleep(self._end - time.monotonic())
 
     async def _repeat_on_loop(self, step: Callable[[], None], pause: float) -> None:
         while time.monotonic() < self._end:

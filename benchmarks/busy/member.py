@@ -27,7 +27,9 @@ async def join_rapid(plan: dict[str, Any], counts: Counter[str]) -> AsyncIterato
     import rapid.blocking
 
     def notice(change: object) -> None:
-        counts["removals"] += len(getattr(change, "removed", ()))
+        if removed := getattr(change, "removed", ()):
+            counts["removals"] += len(removed)
+            counts.setdefault("removed_at_ms", round(1000 * time.monotonic()))
 
     async def job(*_: object) -> None:
         try:
