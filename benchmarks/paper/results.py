@@ -27,6 +27,7 @@ _LABELS = {
     "rapid-0.2.0": "0.2.0",
     "rapid-0.3.0": "0.3.0",
     "rapid-0.4.0": "0.4.0",
+    "rapid-0.5.0": "0.5.0",
     "zookeeper": "ZooKeeper",
 }
 

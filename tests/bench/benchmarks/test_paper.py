@@ -124,7 +124,7 @@ def test_the_results_of_a_script_are_printed_stored_and_tabulated(tmp_path, monk
 
 def test_a_ratio_divides_this_version_by_the_last_release(tmp_path):
     with open_store(tmp_path, "releases") as store:
-        for system, seconds in (("rapid-0.3.0", 8), ("rapid-0.4.0", 4), ("rapid-embedded", 1)):
+        for system, seconds in (("rapid-0.4.0", 8), ("rapid-0.5.0", 4), ("rapid-embedded", 1)):
             run = store.begin(store.session(ORIGIN), Plan("crash", system, "", 100, 1))
             store.end(run, OK, measurements={"crash_seconds": seconds})
     assert "| a tenth of 100 killed, s | 1 | 4 | 8 | 0.25 |" in report(tmp_path)[0]
