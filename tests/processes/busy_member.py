@@ -31,7 +31,10 @@ async def main(plan):
         cluster.subscribe(lambda change: isinstance(change, rapid.Evicted) and say("evicted:", change.reason))
         while line := await asyncio.to_thread(sys.stdin.readline):
             ctypes.PyDLL(None).usleep(int(float(line) * 1e6))
-            say("returned")
+            say("returned", "with a lease" if cluster.lease.valid else "without a lease")
+            while not cluster.lease.valid:
+                await cluster.lease.renewed()
+            say("renewed")
 
 
 asyncio.run(main(json.loads(sys.argv[1])))

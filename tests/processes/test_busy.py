@@ -76,7 +76,8 @@ async def staged(folder, *, secret=None, observers=0.0, **own):
 async def test_it_outlasts_a_long_call(tmp_path, secret):
     async with staged(tmp_path, secret=secret, busy_timeout=60) as stage:
         stage.hold(5)
-        await stage.said("returned")
+        assert await stage.said("returned") == "returned without a lease"
+        await stage.said("renewed")
         assert stage.removals == []
         assert stage.count("busy_subjects") >= 1
         assert stage.count("rejected:method") == 0
