@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import pkgutil
 import re
 
 import pytest
@@ -13,6 +12,8 @@ from tests.availability import __main__ as table
 from tests.availability import ablation
 from tests.availability.__main__ import main, use_former_paths
 from tests.availability.membership import form
+from tests.availability.rules import RULES
+from tests.availability.switch import compile_without, find_function
 from tests.availability.tell import STORIES, tell
 from tests.worlds.availability import measure
 
@@ -103,7 +104,22 @@ def test_a_cell_is_compared_with_the_best_release(stayed, evictions, is_worse) -
 
 
 def test_a_rule_is_switched_off_for_one_column(capsys) -> None:
-    assert all(story in STORIES and pkgutil.resolve_name(name) for name, _, story in ablation.RULES.values())
-    ablation.main(["--only", "early classic", "--seeds", "1"])
-    with_it, without = map(float, re.findall(r"([\d.]+) s", capsys.readouterr().out))
+    ablation.main(["--only", "classic round", "--seeds", "1"])
+    with_it, without = map(float, re.findall(r"\d\.\d", capsys.readouterr().out))
     assert with_it + 0.5 < without
+
+
+def test_each_rule_can_be_switched_off_and_stands_in_the_design() -> None:
+    design = (table.ROOT / "docs/design.md").read_text()
+    for rule in RULES:
+        function = find_function(rule.function)
+        assert compile_without(function, [rule]) != compile_without(function, []), rule.name
+        assert rule.story in STORIES
+        assert f"| {rule.name} | {rule.story} |" in design
+
+
+def test_the_last_release_runs_with_the_present_kit(monkeypatch, tmp_path) -> None:
+    monkeypatch.setattr(table, "BUILD", tmp_path)
+    stories = ["killed/quiet/3", "5 owners are idle"]
+    [killed], [idle] = table.run_release(list(table.COMMITS)[-1], stories, 1).values()
+    assert (killed["views"], idle["healed"]) == (1, True)
