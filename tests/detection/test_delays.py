@@ -6,10 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rapid.detection.delays import ACCURACY, HALF_LIFE, Delays
+from rapid.detection.delays import ACCURACY, HALF_LIFE, PAUSE_PER_LAG, Delays
+from rapid.detection.edge import Edge
+from rapid.detection.failure_detector import WindowedDetector
 from rapid.settings import Settings
 
-from .monitor_harness import LAN, at, queue_up
+from .monitor_harness import LAN, at, member, queue_up
 
 
 def test_the_worst_delay_counts_and_fades() -> None:
@@ -93,3 +95,23 @@ def test_drained_queues_and_late_timers_fade_at_the_pace_of_the_probes(slow):
     assert patience == pytest.approx([12, 12, 6.5, 1])
     delays.on_timer(199.5, 200)
     assert delays.lag(200 + slow) == 0.25
+
+
+@pytest.mark.parametrize(
+    ("took", "refused", "count"), [(7.9, False, 1), (8.0, False, 2), (30, False, 3), (30, True, 1)]
+)
+def test_a_prolonged_miss_counts_for_the_probes_that_lag_has_prevented(took, refused, count):
+    delays, edge = Delays(LAN), Edge(member(1), 1, WindowedDetector()(), 0.0)
+    queue_up(delays, 2.0, 0.0)
+    edge.sent_at = 0.0
+    assert delays.count_failures(edge, took, refused=refused) == 1
+    delays.links.record(at(1), 0.0, answered=False)
+    assert delays.count_failures(edge, took, refused=refused) == count
+
+
+def test_it_knows_its_subjects_and_paces_coordinators_by_the_lag():
+    delays = Delays(LAN)
+    delays.watch(3, (), [at(1)])
+    delays.on_timer(0.0, 0.1)
+    assert (delays.watches(at(1)), delays.watches(at(2)), delays.is_late(at(1))) == (True, False, False)
+    assert delays.coordinator_pause(0.1) == pytest.approx(0.1 * PAUSE_PER_LAG)

@@ -370,3 +370,21 @@ def test_a_group_is_slow_when_most_of_it_is(slow, is_apart):
     answer(links, OTHERS[:slow], 4, late=True)
     miss(links, OTHERS[slow:4], 2, answer_at=1.0)
     assert is_noisy(links, 2.0, ONE) is not is_apart
+
+
+def test_a_subject_was_heard_if_it_has_answered_since_and_is_not_silent():
+    links = watched(3)
+    answer(links, [ONE, OTHERS[0]], at=2.0)
+    answer(links, OTHERS[1:2], at=1.0)
+    miss(links, OTHERS[:1], 1, at=3.0)
+    assert links.list_heard(2.0) == [ONE]
+    assert [links.is_silent(subject) for subject in (ONE, OTHERS[0])] == [False, True]
+
+
+def test_an_outage_does_not_excuse_a_subject_that_has_answered_since_and_then_fallen_silent():
+    links = watched(1)
+    links.end_outage(0.0, 5.0)
+    answer(links, [ONE], at=5.0)
+    assert links.may_be_stalled(ONE, 6.0)
+    miss(links, [ONE, OTHERS[0]], 1, at=5.0)
+    assert [links.may_be_stalled(subject, 6.0) for subject in (ONE, OTHERS[0])] == [False, True]

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from rapid.detection.alert import Alert, Status
+from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay import steps
@@ -196,3 +196,33 @@ def test_a_large_cut_is_built_in_steps_from_the_subjects_of_the_first(monkeypatc
     detector.add(Alert(None, joiners[0], Status.UP, ALL))
     assert detector.propose() == Cut.of((), joiners[1:])
     assert detector.propose() == Cut.of((), joiners)
+
+
+@pytest.mark.parametrize(("rings", "has_refused"), [(LOW >> 1, False), (LOW, True)])
+def test_a_host_has_refused_once_it_has_done_so_on_the_low_watermark(rings, has_refused):
+    detector = detector_after()
+    detector.add(Alert(None, SUBJECT, Status.DOWN, rings, AlertReason.REFUSED))
+    report(detector, ALL)
+    assert detector.has_refused(PROCESS) is has_refused
+
+
+def test_the_reporters_are_the_observers_with_a_standing_report():
+    detector, observers = detector_after(), VIEW.observers(SUBJECT.endpoint)
+    report(detector, LOW)
+    report(detector, 0b10, revision=1)
+    assert set(detector.list_reporters([SUBJECT.endpoint, named(999).endpoint])) == {*observers[0:3:2]}
+    assert detector.list_reporters([SUBJECT.endpoint], 0b110) == [observers[2]]
+
+
+@pytest.mark.parametrize("size", [3, 5, 6, 7, 8, 12])
+def test_a_kill_reveals_others_if_the_observers_that_it_needs_would_report_any_second_one(size):
+    view = Configuration.of(CLUSTER, 1, map(named, range(size)), K)
+    for subject in view.endpoints:
+        observers, detector = view.observers(subject), CutDetector(view, H, L)
+        needed = {one for one in observers if K - observers.count(one) < H}
+        others = set(view.endpoints) - needed - {subject}
+        is_hidden = any(sum(map(view.observers(other).count, needed)) < L for other in others)
+        report(detector, 1, view.member(subject))
+        assert detector.reveals_others(subject) is not is_hidden
+        report(detector, 1, view.member(observers[0]))
+        assert not detector.reveals_others(subject)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from math import inf
 
 from rapid.detection.alert import Alert, Status
+from rapid.overlay.cut import Cut
 from rapid.overlay.member import Member, NodeId
-from rapid.protocol.epoch.alert_batch import AlertBatch
+from rapid.protocol.epoch.alert_batch import SERIES, AlertBatch
 from rapid.settings import Settings
 from tests.protocol.harness import at
 
@@ -57,3 +58,22 @@ def test_a_single_join_waits_for_others_while_the_view_is_new() -> None:
 def test_a_steady_trickle_does_not_delay_alerts_beyond_the_maximum() -> None:
     assert leaves(DOWN, every=0.05) == SETTINGS.batch_max_delay
     assert leaves(UP, every=0.01) == SETTINGS.batch_max_delay
+
+
+def count_prompt_views(cut: Cut, gaps: list[float]) -> int:
+    """Return after how many of these views the joiner's next change waits for no wave."""
+    batch, now, prompt = AlertBatch(SETTINGS), 0.0, 0
+    for gap in gaps:
+        previous, batch = batch, AlertBatch(SETTINGS, began=(now := now + gap))
+        batch.follow(previous, cut, now)
+        batch.add(UP, now)
+        prompt += batch.due < now + SETTINGS.batch_idle_window / 2
+    return prompt
+
+
+def test_one_member_changes_a_few_views_in_a_row_without_a_wait() -> None:
+    own, many = Cut.of(updated=[JOINER]), [0.25] * 2 * SERIES
+    assert count_prompt_views(own, many) == SERIES
+    assert count_prompt_views(own, [*many, SETTINGS.batch_max_delay, *many]) == 2 * SERIES
+    assert not count_prompt_views(Cut.of(updated=[GONE]), many)
+    assert not count_prompt_views(Cut.of(joined=[JOINER], updated=[GONE]), many)
