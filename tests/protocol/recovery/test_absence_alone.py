@@ -284,3 +284,12 @@ def test_with_a_witness_a_member_holds_while_it_is_listed_and_grants_once_it_is_
         witness.on_list([ME], now, now)
     assert rights(30.0) == (True, True)
     assert rights(30.0 + wait) == (False, False)
+
+
+@pytest.mark.parametrize(("needed", "grants"), [(3, True), (4, False)])
+def test_a_founder_grants_nothing_until_enough_members_have_joined(needed, grants):
+    me = Voter()
+    me.absence.await_members(needed)
+    assert not me.absence.may_grant(1.0)
+    me.follow(1.0)
+    assert me.absence.may_grant(1.0) is grants

@@ -1,0 +1,140 @@
+"""A witness that knows more than addresses: the rules Unchanged and Sibling, crashes, and silent pods."""
+
+import pytest
+
+from rapid.protocol.messages import ProbeAck
+from rapid.protocol.recovery.siblings import Sibling, SiblingSearch
+from rapid.protocol.recovery.witness import Details
+from tests.protocol.recovery.test_witness_alone import FRESH, INFORMED, ME, STRANGER, WAIT, A, B, C, Replica
+from tests.protocol.situations import ELSEWHERE, HERE
+
+
+class Pod(Replica):
+    """Its platform has a revision, and may find a sibling at ``C``."""
+
+    revision, crashed, siblings = "1", frozenset(), ()
+
+    def lists(self, *others, times=1):
+        for _ in range(times):
+            self.now, self.asked = self.now + 1, {}
+            details = Details(self.revision, self.crashed, SiblingSearch(self.now, self.siblings))
+            self.witness.on_list([ME, *others], self.now, self.now, details)
+            self.read()
+        return set(self.asked)
+
+    def hears_sibling(self, cluster_id=ELSEWHERE, size=2, **fields):
+        ack = ProbeAck(C, STRANGER, self.asked[C], cluster_id, 7, 0, size, **fields)
+        assert self.witness.siblings.on_ack(ack, self.now)
+
+    def is_cleared_after(self, seconds):
+        for _ in range(seconds):
+            for address in self.lists(A, B) - {C}:
+                self.hears(address)
+        return self.is_cleared
+
+
+def beside_sibling(*, is_older=False, has_same_owner=True, **options):
+    me = Pod(**options)
+    me.siblings = [Sibling(C, is_older, has_same_owner)]
+    assert me.lists(A, B, times=INFORMED) == {A, B, C}
+    return me
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "resumes"), [("1", "1", True), ("1", "2", False), (None, None, False)]
+)
+def test_only_an_unchanged_entry_keeps_the_clearance_through_an_outage(before, after, resumes):
+    me = Pod()
+    me.revision = before
+    assert me.take_census(A, B).is_cleared
+    me.now, me.revision = me.now + 60, after
+    assert not me.is_cleared
+    me.lists(A, B)
+    assert me.is_cleared is resumes
+
+
+@pytest.mark.parametrize(
+    ("sibling", "answer", "is_rival"),
+    [
+        ({}, {"cleared": True}, True),
+        ({"is_older": True}, {}, True),
+        ({}, {}, False),
+        ({}, {"cleared": True, "cluster_id": HERE}, False),
+        ({"is_older": True}, {"size": 0}, False),
+        ({}, {"cleared": True, "cluster_name": "other"}, False),
+        ({"has_same_owner": False}, {"cleared": True}, False),
+        ({"has_same_owner": False, "cluster_name": "shop"}, {"cleared": True, "cluster_name": "shop"}, True),
+    ],
+)
+def test_another_cluster_of_this_service_holds_the_census_back(sibling, answer, is_rival):
+    me = beside_sibling(**sibling)
+    me.hears_sibling(**answer)
+    assert me.is_cleared_after(3 * INFORMED) is not is_rival
+    assert (f"does not list {C}, where another cluster" in (me.obstacle or "")) is is_rival
+
+
+@pytest.mark.parametrize("end", ["is deleted", "refuses", "is no member"])
+def test_a_rival_counts_for_a_whole_wait_after_its_end(end):
+    me = beside_sibling()
+    me.hears_sibling(cleared=True)
+    me.lists(A, B, times=5)
+    me.hears_sibling()  # it has only lapsed, and may resume
+    if end == "is deleted":
+        me.siblings = ()
+    elif end == "refuses":
+        me.witness.on_refused(C, me.now)
+    else:
+        me.hears_sibling(size=0)
+    assert not me.is_cleared_after(int(WAIT))
+    assert me.is_cleared_after(2)
+
+
+@pytest.mark.parametrize("has_same_owner", [False, True])
+@pytest.mark.parametrize("is_older", [False, True])
+def test_a_silent_sibling_is_a_rival_only_if_it_is_older_and_of_the_same_owner(is_older, has_same_owner):
+    me = beside_sibling(is_older=is_older, has_same_owner=has_same_owner)
+    assert me.is_cleared_after(1) is not (is_older and has_same_owner)
+    assert [me.witness.is_unrelated(address) for address in (A, C)] == [False, not has_same_owner]
+
+
+def test_a_new_sibling_gets_the_time_to_answer():
+    me = Pod()
+    me.lists(A, B, times=INFORMED)
+    me.siblings = [Sibling(C, False, True)]
+    assert not me.is_cleared_after(1 + int(FRESH))
+    assert me.obstacle == "the witness is still searching for other releases"
+    assert me.is_cleared_after(1)
+    assert C not in me.lists(A, B), "a cleared member asks no sibling"
+
+
+def test_an_old_search_completes_no_census():
+    me = Pod()
+    me.lists(A, B)
+    Replica.lists(me, A, B, times=INFORMED)
+    me.hears(A)
+    me.hears(B)
+    assert not me.is_cleared
+    assert me.is_cleared_after(1)
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+@pytest.mark.parametrize("refuses", [False, True])
+def test_a_listed_voter_is_gone_only_if_it_has_crashed_and_refuses_connections(has_crashed, refuses):
+    me = Pod(2)
+    me.context.quorum_lost, me.crashed = True, frozenset([A] * has_crashed)
+    for _ in range(2 * INFORMED):
+        me.lists(A)
+        me.witness.on_refused(A, me.now) if refuses else me.hears(A, quorum_lost=True)
+    assert me.witness.has_ended is (has_crashed and refuses)
+
+
+def test_a_working_member_names_a_listed_pod_that_does_not_answer():
+    me = Pod().take_census(A, B)
+    assert me.is_cleared
+    assert me.lists(A, B, C, times=1 + int(2 * FRESH)) == {C}
+    assert me.witness.find_silent(me.now) == []
+    me.lists(A, B, C)
+    assert me.witness.find_silent(me.now) == [C]
+    me.hears(C, size=0)
+    assert me.lists(A, B, C, times=int(WAIT)) == set(me.witness.find_silent(me.now)) == set()
+    assert me.lists(A, B, C) == {C}
