@@ -14,6 +14,7 @@ import random
 import secrets
 import subprocess
 import sys
+import sysconfig
 import threading
 import time
 from collections.abc import Generator, Iterator
@@ -51,6 +52,7 @@ def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Re
     addresses = free_addresses(SIZE)
     settings = {"busy_timeout": options.busy_timeout} if options.busy_timeout and system == "rapid" else {}
     plan = {"system": system, "seed": addresses[0], "seconds": options.seconds, "settings": settings}
+    plan["packages"] = sysconfig.get_path("purelib")
     plan["secret"] = secrets.token_urlsafe(32) if options.secret else None
     with ExitStack() as stack:
         members = []

@@ -117,6 +117,7 @@ async def run_turn(load: Load, name: str) -> dict[str, float]:
 
 if __name__ == "__main__":
     given = json.loads(sys.argv[1])
+    sys.path.append(given["packages"])  # a peer's own environment lacks those of the loads
     if given["load"] == "uvloop":
         import uvloop
 
