@@ -1,0 +1,178 @@
+"""One survivor of an ended cluster: when it votes, when it founds the next one, and what it says."""
+
+from random import Random
+
+import pytest
+
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import LEVEL_0_5, LEVEL_0_6, Member, NodeId
+from rapid.protocol.join.replacement import Replacement
+from rapid.protocol.join.seed_answers import HESITATES
+from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, JoinStatus
+from rapid.settings import Settings
+from tests.protocol.builders import new_context
+from tests.protocol.harness import at
+from tests.protocol.situations import ELSEWHERE, HERE
+
+LAN = Settings.lan()
+ROUND = LAN.join_attempt_timeout
+OUTSIDE, GRANTED = JoinStatus.NOT_A_MEMBER, JoinStatus.GRANTED
+
+
+class Survivor:
+    """One of the seeds 0, 1, 2 and so on, which were all members."""
+
+    def __init__(self, me, seeds=3, expected=2, **options):
+        self.context = new_context(at(me), LAN, Random(1), {}, bootstrap_expect=expected, **options)
+        self.context.set_seeds([at(number) for number in range(seeds)])
+        self.replacement, self.now, self.asked = Replacement(self.context), 0.0, {}
+        self.install([LEVEL_0_6] * seeds)
+
+    def install(self, levels):
+        members = [Member(at(n), NodeId.draw(Random(n), level)) for n, level in enumerate(levels)]
+        self.context.install(view := Configuration.of(HERE, 7, members, LAN.k))
+        self.replacement.on_installed(view)
+
+    def founds(self, after=0.0):
+        self.now = self.context.now = self.now + after
+        founds = self.replacement.advance(self.now)
+        self.asked |= {send.to: send.message for send in self.context.outbox.drain()}
+        return founds
+
+    def hears(self, number, status=OUTSIDE, cluster_id=None, **fields):
+        reply = JoinReply(at(number), status, cluster_id, 0, attempt=self.asked[at(number)].attempt, **fields)
+        assert self.replacement.on_replied(reply, self.now)
+        assert not self.replacement.on_replied(reply, self.now), "an answer counts once"
+
+    def votes_for(self, number, **fields):
+        fields = {"candidate": True, "to_seed": True} | fields
+        request = JoinRequest(at(number), NodeId.draw(Random(9)), PROTOCOL_VERSION, 10, 9, 3, **fields)
+        return self.replacement.vote(request, self.now) is GRANTED
+
+    def is_candidate_beside(self, number):
+        assert not self.founds()
+        self.hears(number)
+        assert not self.founds()
+        return self.asked[at(number)].candidate
+
+
+def test_it_asks_the_other_seeds_and_founds_with_the_vote_of_one():
+    me = Survivor(1)
+    assert me.is_candidate_beside(2)
+    assert set(me.asked) == {at(0), at(2)}
+    request = me.asked[at(2)]
+    assert (request.protocol, request.k, request.h, request.l) == (PROTOCOL_VERSION, LAN.k, LAN.h, LAN.l)
+    assert (request.to_seed, request.abstains) == (True, False)
+    me.hears(2, GRANTED)
+    assert me.founds()
+    assert not me.founds(after=ROUND), "the vote was for that round"
+
+
+def test_it_votes_only_for_one_lower_candidate_and_then_founds_nothing():
+    me = Survivor(2, seeds=5)
+    me.founds()
+    assert not any((me.votes_for(2), me.votes_for(3), me.votes_for(1, candidate=False)))
+    assert [me.votes_for(number) for number in (1, 0, 1)] == [True, False, True]
+
+
+def test_its_vote_takes_back_its_own_election():
+    me = Survivor(1)
+    assert me.is_candidate_beside(2)
+    me.hears(2, GRANTED)
+    assert me.votes_for(0)
+    assert not me.founds()
+
+
+@pytest.mark.parametrize("abstains", [False, True])
+def test_a_lower_seed_goes_first_unless_it_abstains(abstains):
+    me = Survivor(1)
+    me.votes_for(0, candidate=False, abstains=abstains)
+    assert me.is_candidate_beside(2) is abstains
+
+
+def test_a_process_without_a_vote_abstains():
+    me = Survivor(0, votes=False)
+    assert not me.is_candidate_beside(2)
+    assert me.asked[at(2)].abstains
+
+
+def test_a_living_cluster_at_one_seed_stops_the_election():
+    me = Survivor(0)
+    me.founds()
+    me.hears(1, JoinStatus.SAFE_TO_JOIN, ELSEWHERE)
+    assert not me.is_candidate_beside(2)
+    assert me.replacement.obstacle == ""
+
+
+@pytest.mark.parametrize("end", ["stays silent", "refuses", "was upgraded"])
+def test_a_silent_seed_of_an_older_release_may_have_founded_alone(end):
+    me = Survivor(1)
+    me.install([LEVEL_0_5, LEVEL_0_6, LEVEL_0_6])
+    if end == "was upgraded":
+        me.install([LEVEL_0_6] * 3)
+    me.founds()
+    if end == "refuses":
+        me.replacement.on_refused(at(0))
+    assert me.is_candidate_beside(2) is (end != "stays silent")
+
+
+@pytest.mark.parametrize(
+    ("me", "seeds", "expected", "needed"),
+    [(0, 3, 2, 2), (0, 4, 3, 2), (1, 4, 3, 3), (1, 5, 5, 3), (1, 7, 2, 2), (0, 3, 1, 0)],
+)
+def test_a_founder_waits_until_the_other_seeds_are_too_few_to_found(me, seeds, expected, needed):
+    assert Survivor(me, seeds, expected).replacement.count_needed_members() == needed
+
+
+@pytest.mark.parametrize(
+    ("answer", "stands_in"),
+    [({}, True), ({"cluster_name": "other"}, True), ({"detail": HESITATES}, False), (None, False)],
+)
+def test_a_later_seed_stands_in_once_every_seed_has_ruled_out_a_cluster(answer, stands_in):
+    me = Survivor(1, expected=1)
+    me.founds()
+    me.replacement.on_refused(at(0))
+    assert not me.founds()
+    if answer is not None:
+        me.hears(2, **answer)
+    assert me.founds() is stands_in
+    me.founds(after=ROUND)
+    assert not me.founds(), "the next round needs new answers"
+
+
+def test_a_process_that_is_no_seed_asks_nobody():
+    me = Survivor(7)
+    assert (me.founds(), me.asked, me.replacement.obstacle) == (False, {}, "")
+
+
+@pytest.mark.parametrize(
+    ("seeds", "expected", "answering", "text"),
+    [
+        (
+            3,
+            1,
+            [],
+            f"if none is running, only the first seed, {at(0)}, may found a cluster: start it, or,",
+        ),
+        (4, 1, [0], f"the first seed, {at(0)}, has founded none, which it does only if it votes"),
+        (4, 1, [0], "their own addresses included, or bootstrap_expect=3"),
+        (4, 2, [2], f"({at(2)}) are in no working cluster; a majority of the seeds must elect a founder"),
+        (7, 2, [2], f"but too few answer: start {at(0)}, {at(3)}, {at(4)} and 2 more"),
+        (
+            3,
+            3,
+            [2],
+            f"3 processes must elect a founder (bootstrap_expect), but only 2 take part: start {at(0)},",
+        ),
+        (3, 4, [0, 2], "but only 3 take part: start more processes, or lower bootstrap_expect"),
+        (3, 2, [0], f"they have elected no founder: start {at(2)}, or restart all processes"),
+        (3, 3, [0, 2], "they have elected no founder: restart all processes with the same release, seeds"),
+    ],
+)
+def test_it_says_why_nobody_founds(seeds, expected, answering, text):
+    me = Survivor(1, seeds, expected)
+    me.founds()
+    for number in answering:
+        me.hears(number)
+    me.founds(after=ROUND)
+    assert text in me.replacement.obstacle
