@@ -257,6 +257,15 @@ NETWORK = [
         40,
     ),
     Rule(
+        "In noise, a verdict takes more reviews.",
+        REVIEW + "_review",
+        "= UNOPPOSED_IN_NOISE",
+        "= UNOPPOSED",
+        "one-way/loss/50",
+        "evictions",
+        2,
+    ),
+    Rule(
         "In noise, refusals need no verdict.",
         REVIEW + "on_refusal",
         "self._refused_at = now",

@@ -13,6 +13,8 @@ from rapid.overlay.member import Endpoint
 
 UNOPPOSED = 2
 """The consecutive reviews without objections after which an unstable subject expires."""
+UNOPPOSED_IN_NOISE = 8
+"""The same in a noisy network, which delays objections and makes a few reports of anyone likely."""
 REFUSAL_WAIT = 0.2
 """The fraction of the timeout for which a member that refuses connections stays unstable in a noisy network.
 Its other observers may not be refused for seconds, because their connections stall."""
@@ -123,7 +125,7 @@ class Reinforcement:
                 if not watch.reviews or (reports.dismissed and not reports.expired):
                     asked.append(reports)
                 if not reports.expired:
-                    self._review(watch, reports)
+                    self._review(watch, reports, now)
         self._reschedule()
         return asked
 
@@ -135,11 +137,15 @@ class Reinforcement:
                 self._stats["unstable_subjects_expired"] += 1
                 self._detector.expire(reports)
 
-    def _review(self, watch: _Watch, reports: SubjectReports) -> None:
-        may_object = self._measure_noise is not None and reports.removes and not reports.leaving
+    def _review(self, watch: _Watch, reports: SubjectReports, now: float) -> None:
+        needed, opposed = UNOPPOSED, False
+        if self._measure_noise is not None and reports.removes and not reports.leaving:
+            opposed = self._detector.is_opposed(reports)
+            if self._measure_noise(now, reports.subject.endpoint, watch.began):
+                needed = UNOPPOSED_IN_NOISE
         watch.reviews += 1
-        watch.unopposed = 0 if may_object and self._detector.is_opposed(reports) else watch.unopposed + 1
-        if watch.unopposed >= UNOPPOSED:
+        watch.unopposed = 0 if opposed else watch.unopposed + 1
+        if watch.unopposed >= needed:
             self._stats["unstable_subjects_expired"] += 1
             self._detector.expire(reports)
         elif watch.reviews >= UNOPPOSED and not reports.dismissed:

@@ -401,3 +401,10 @@ def test_after_an_outage_only_the_removal_of_a_silent_member_waits(case, waits):
     assert (alone.epoch.agreement.proposal is None) is waits
     alone.run(14.2)
     assert [removal.endpoint for removal in alone.epoch.agreement.proposal.removed] == [at(2)]
+
+
+@pytest.mark.parametrize(("level", "reviews"), [(4, 0), (3, 1)])
+def test_noise_delays_the_expiry_of_a_subject_only_when_all_members_can_object(level, reviews):
+    alone, _ = with_unstable_subject(noisy=True, level=level)
+    alone.run(2 * REVIEW + 0.1)
+    assert alone.stats["unstable_subjects_expired"] == reviews

@@ -12,7 +12,7 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member
-from rapid.protocol.epoch.reinforcement import REFUSAL_WAIT, UNOPPOSED, Reinforcement
+from rapid.protocol.epoch.reinforcement import REFUSAL_WAIT, UNOPPOSED, UNOPPOSED_IN_NOISE, Reinforcement
 from rapid.settings import Settings
 from tests.protocol.builders import configuration
 from tests.protocol.fakes import named
@@ -137,11 +137,11 @@ def reviews_until_stable(watched: Watched) -> int | None:
     ("noisy", "status", "reviews"),
     [
         (False, Status.DOWN, UNOPPOSED),
-        (True, Status.DOWN, UNOPPOSED),
+        (True, Status.DOWN, UNOPPOSED_IN_NOISE),
         (True, Status.LEAVING, UNOPPOSED),
     ],
 )
-def test_an_unopposed_member_is_removed_also_in_noise(noisy, status, reviews) -> None:
+def test_an_unopposed_member_is_removed_and_noise_only_delays_that(noisy, status, reviews) -> None:
     assert reviews_until_stable(unstable_member(noisy, status)) == reviews
 
 
@@ -246,11 +246,13 @@ def test_among_older_releases_a_refusal_shortens_no_wait() -> None:
     assert watched.reinforcement.due == inf
 
 
-def test_a_review_does_not_change_when_the_subject_became_unstable() -> None:
-    watched = Watched(lambda *arguments: 0.0)
+def test_a_review_asks_for_the_noise_since_the_subject_became_unstable() -> None:
+    asked = []
+    watched = Watched(lambda *arguments: asked.append(arguments))
     watched.report(1, ALL >> 5)
     watched.reinforcement.watch(1.0)
     watched.wake(1.0 + TIMEOUT)
+    assert asked == [(1.0 + TIMEOUT, at(1), 1.0)]
     assert watched.reinforcement.unstable_since((at(1), watched.view.member(at(1)).node_id)) == 1.0
 
 
