@@ -36,7 +36,7 @@ class GilLoop(asyncio.SelectorEventLoop):
         return super().call_soon_threadsafe(callback, *args, context=context)
 
     def run_forever(self) -> None:
-        self.gil.meter.restart()
+        self.gil.start()
         try:
             super().run_forever()
         finally:

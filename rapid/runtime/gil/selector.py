@@ -117,6 +117,11 @@ class GilSelector(selectors.DefaultSelector):
         if self._review_at == inf:
             self.patience.rest()
 
+    def start(self) -> None:
+        """Begin on the calling thread, which may be a new one without slack."""
+        self.meter.restart()
+        self.patience.slack = 0.0
+
     def stop(self) -> None:
         """End any starvation, because the loop no longer runs."""
         self._due = inf
