@@ -120,7 +120,7 @@ async def test_by_default_a_long_call_evicts_and_is_named(tmp_path):
         reason = await stage.said("evicted:")
         assert "waited for the GIL" in reason
         assert "busy_timeout" in reason
-        assert "waited for the GIL" in stage.busy.log
+        await until(lambda: "waited for the GIL" in stage.busy.log)
         assert "the interpreter was busy" in await stage.said("interrupted:")
         await stage.said("working", times=2)
         found = await stage.find()
