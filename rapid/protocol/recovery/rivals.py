@@ -78,7 +78,9 @@ class Rivals:
             if not is_known and not as_seed:
                 context.probe_address(peer)  # it may not know yet that the two are related
             may_have_worked = not theirs.recent and context.absence.on_rival(now)
-            if may_have_worked and not record.reported:
+            # it may have been reported a moment ago, by a member that did not show that the two are related
+            is_new = not record.reported or now < record.first_heard + embargo_time(context.settings)
+            if may_have_worked and is_new:
                 self.unsettle(now)  # the two have grown apart by an absence, not by anybody's choice
             if self.ranks_higher(theirs):
                 self._restart_embargo(now, theirs.cluster_id, peer)

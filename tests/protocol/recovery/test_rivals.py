@@ -293,3 +293,12 @@ def test_its_own_message_from_before_a_move_shows_no_rival(kind, sender, cluster
     assert view(process.node).cluster_id == ELSEWHERE
     process.hears(kind(sender, OTHER, 0, cluster_id, 7, 0, 9))
     assert embargo_of(process).is_outranked == is_rival
+
+
+def test_after_a_suspension_it_moves_even_if_the_first_member_that_it_hears_is_no_seed():
+    process = member(1, 9)
+    process.run_answered(SETTLED)
+    process.hears(ack(5, peer=at(8)), 3 * SETTLED)
+    assert (len(process.events(OtherClusterFound)), process.node.joining_id) == (1, None)
+    process.hears(ack(5), 3 * SETTLED + 0.05)
+    assert process.node.joining_id is not None
