@@ -208,7 +208,7 @@ NETWORK = [
         40,
     ),
     Rule(
-        "Slight trouble is no noise.",
+        "A few late answers do not count as noise.",
         LINKS + "measure_noise",
         "len(troubles) < len(ordinary) // 4 or sum(troubles) < LEAST_NOISE",
         "not troubles",
@@ -216,14 +216,14 @@ NETWORK = [
         seeds=20,
     ),
     Rule(
-        "A faulty group is no noise.",
+        "The misses of a faulty group do not count as noise.",
         LINKS + "_find_ordinary",
         "others[:rest]",
         "others",
         "3 of 7 are 1 s slow",
     ),
     Rule(
-        "Neither is a slow group.",
+        "Neither do the late answers of a slow group.",
         LINKS + "_find_ordinary",
         "2 * sum(",
         "0 * sum(",

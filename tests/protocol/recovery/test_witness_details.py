@@ -73,7 +73,7 @@ def test_another_cluster_of_this_service_holds_the_census_back(sibling, answer, 
     assert (f"does not list {C}, where another cluster" in (me.obstacle or "")) is is_rival
 
 
-@pytest.mark.parametrize("end", ["is deleted", "refuses", "is no member"])
+@pytest.mark.parametrize("end", ["is deleted", "refuses", "has left its cluster"])
 def test_a_rival_counts_for_a_whole_wait_after_its_end(end):
     me = beside_sibling()
     me.hears_sibling(cleared=True)
