@@ -50,6 +50,7 @@ def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Re
     """Start the processes of a system, and run the load on them once for each result that is asked for."""
     python, source = find_interpreter(system)
     addresses = free_addresses(SIZE)
+    variant = load if options.busy == 1 else f"{load}, {options.busy} busy"
     settings = {"busy_timeout": options.busy_timeout} if options.busy_timeout and system == "rapid" else {}
     plan = {"system": system, "seed": addresses[0], "seconds": options.seconds, "settings": settings}
     plan["packages"] = sysconfig.get_path("purelib")
@@ -75,10 +76,10 @@ def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Re
             assert member.stdout is not None
             members.append((member.stdin, member.stdout))
             if not member.stdout.readline():
-                yield Result("busy", system, SIZE, {}, load, "a process has not joined")
+                yield Result("busy", system, SIZE, {}, variant, "a process has not joined")
                 return
         if not all(output.readline() for _, output in members):
-            yield Result("busy", system, SIZE, {}, load, "the cluster did not form")
+            yield Result("busy", system, SIZE, {}, variant, "the cluster did not form")
             return
         time.sleep(SETTLE)
         while True:
@@ -88,13 +89,13 @@ def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Re
                 commands.write(b"go\n")
             lines = [output.readline() for _, output in members]
             if not all(lines):
-                yield Result("busy", system, SIZE, {}, load, "a process has ended")
+                yield Result("busy", system, SIZE, {}, variant, "a process has ended")
                 return
             figures = [json.loads(line) for line in lines]
             values = summarize(figures, options.busy)
             if "removed_at_ms" in figures[0]:
                 values["first_removal_seconds"] = figures[0]["removed_at_ms"] / 1000 - began
-            yield Result("busy", system, SIZE, values, load)
+            yield Result("busy", system, SIZE, values, variant)
 
 
 def summarize(figures: list[dict[str, float]], busy: int) -> dict[str, float]:

@@ -48,7 +48,7 @@ def write_report(out: Path, missing: Sequence[str] = ()) -> tuple[Path, list[str
         parts += ["## Problems\n", "".join(f"- {line}\n" for line in problems)]
     parts += ["## The paper\n", *map(section, comparison.compare(results))]
     parts += ["## The performance page\n", *(section(build(results)) for build in page.TABLES.values())]
-    parts.append("## The figures in its text\n")
+    parts.append("## Details and studies\n")
     for each in sections(results.of("details", "studies"), compare_commits=False):
         if (name := each.conditions.experiment) != STEP:
             parts.append(f"### {name}\n\n{format_markdown(*report.table(each))}\n\n{each.conditions}\n")

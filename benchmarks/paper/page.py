@@ -31,12 +31,21 @@ _COMPARED = (
     ("idle member: % of a core", "idle", "idle_cpu", 1.0),
     ("idle member: kB/s", "idle", "idle_bytes", 0.001),
     ("idle member: PSS, MB", "idle", "pss_mb", 1.0),
+    ("idle member: RSS, MB", "idle", "rss_mb", 1.0),
 )
 _FAULTS = {
     "loss-in": "80 % inbound loss",
     "loss-out": "80 % outbound loss",
     "flipflop-in": "inbound flip-flop",
     "flipflop-out": "outbound flip-flop",
+}
+_LOADS = {
+    "loop": "an event loop with steps of 1 ms",
+    "uvloop": "the same on uvloop",
+    "blocking": "`rapid.blocking`, and a thread with steps of 1 ms",
+    "threads": "40 computing threads",
+    "fastapi": "FastAPI, with 40 clients on a slow `def` route",
+    "json": "`json.loads` of 20 MB, again and again",
 }
 _CALLERS = {"rapid": "`block.call`", "grpc": "a bare `grpc.aio` unary call"}
 
@@ -55,6 +64,11 @@ def split(results: Results, name: str) -> dict[str, Results]:
         key = name.format(system=label(entry.run.system), nodes=entry.run.nodes, variant=entry.run.variant)
         groups[key] = Results([*groups.get(key, Results([])).entries, entry])
     return groups
+
+
+def _divide(dividend: Figure, divisor: Figure) -> str | Figure:
+    above, below = (median(cell.values or [0]) for cell in (dividend, divisor))
+    return f"{above / below:.2f}" if above and below else Figure()
 
 
 def _plain_cells(results: Results) -> list[Figure]:
@@ -126,8 +140,7 @@ def releases(results: Results) -> Table:
     table = _compare("Against the releases", results.of("releases"), [OURS[0], *RELEASES])
     table.header = [*table.header, f"ratio to {label(RELEASES[0])}"]
     for row in table.rows:
-        ours, last = (median(cell.values or [0]) for cell in row[1:3] if isinstance(cell, Figure))
-        row.append(f"{ours / last:.2f}" if ours and last else Figure())
+        row.append(_divide(*(cell for cell in row[1:3] if isinstance(cell, Figure))))
     return table
 
 
@@ -178,6 +191,37 @@ def exclusive(results: Results) -> Table:
             two = each.figure("two_seconds")
             bold = f", **{two.format(with_range=False)}**" if any(two.values) else ""
             table.rows[-1].append(replace(each.figure("nobody_seconds"), template=f"{{}}{bold}"))
+    return table
+
+
+def directory(results: Results) -> Table:
+    """Return the waits for exclusive work among workers that share a directory."""
+    runs = results.where(experiment="directory", system="rapid")
+    names = {"lock": "a lock", "singleton": "an exclusive singleton"}
+    columns = {
+        "from the first view to the first owner, s": "first_seconds",
+        "from a kill to the next owner, s": "failover_seconds",
+    }
+    rows = {names[kind]: each for kind, each in split(runs, "{variant}").items()}
+    return tabulate("Workers that share a directory", "", rows, columns)
+
+
+def busy(results: Results) -> Table:
+    """Return the removals and interruptions under each load."""
+    rows = {}
+    for variant, runs in split(results.of("busy").where(experiment="busy"), "{variant}").items():
+        load, _, several = variant.partition(",")
+        rows[_LOADS[load] + ", in all three processes" * bool(several)] = runs
+    columns = {"removals": "removals", "interruptions": "interruptions"}
+    return tabulate("A busy application", "load", rows, columns)
+
+
+def throughput(results: Results) -> Table:
+    """Return the work of a saturated application with and without a member."""
+    table = Table("Throughput", ["load", "work per second with a member", "without", "ratio"])
+    for load, runs in split(results.of("throughput").where(experiment="busy"), "{variant}").items():
+        cells = [runs.where(system=system).figure("work_per_second") for system in ("rapid", "none")]
+        table.rows.append([_LOADS[load], *cells, _divide(*cells)])
     return table
 
 
@@ -278,6 +322,9 @@ TABLES: dict[str, Callable[[Results], Table]] = {
     "faults": faults,
     "noise": noise,
     "exclusive": exclusive,
+    "directory": directory,
+    "busy": busy,
+    "throughput": throughput,
     "calls": calls,
     "hand-off": hand_off,
     "publish": publish,

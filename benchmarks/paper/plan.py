@@ -206,6 +206,10 @@ def _slowed(setup: Setup, number: int) -> Batches:
     for nodes, (peers, seconds) in product(setup.scale.slowed, ((OURS, 160), (others, 400))):
         if peers:
             yield [_bench(here, "slowed", ["bootstrap-crash"], peers, nodes, number, seconds, **options)], 1
+    if setup.scale.slowed and number == 1:  # the paper's largest size
+        options |= {} if setup.scale.is_small else {"settle": 45}
+        nodes = 2 * setup.scale.slowed[-1]
+        yield [_bench(here, "slowed", ["bootstrap-crash"], OURS[:1], nodes, number, 240, **options)], 1
 
 
 def _spread(setup: Setup, number: int) -> Batches:
@@ -275,6 +279,23 @@ def _locks(setup: Setup, number: int) -> Batches:
     options = "--systems rapid" + " zookeeper" * bool(has_zookeeper) + " --names=0"
     options += " --seconds=0.2" if setup.scale.is_small else " --seconds=5"
     yield [Step(f"locks-{number}", _python("benchmarks.locks", options), 55)], 1
+
+
+def _directory(setup: Setup, number: int) -> Batches:
+    yield [Step(f"directory-{number}", _python("benchmarks.directory", "--rounds=1"), 30)], 1
+
+
+def _busy(setup: Setup, number: int) -> Batches:
+    seconds = 1 if setup.scale.is_small else 20
+    for busy, loads in (1, "loop uvloop blocking threads fastapi json"), (3, "loop threads json"):
+        options = f"--systems=rapid --{seconds=} --{busy=} --loads {loads}"
+        yield [Step(f"busy-{busy}-{number}", _python("benchmarks.busy", options), 28 * len(loads.split()))], 1
+
+
+def _throughput(setup: Setup, number: int) -> Batches:
+    options = "--seconds=0.2 --runs=1" if setup.scale.is_small else "--seconds=2 --runs=8"
+    command = _python("benchmarks.busy", f"{options} --systems rapid none --loads loop threads fastapi")
+    yield [Step("throughput", command, 135)], 1
 
 
 def _torchrun(setup: Setup, number: int) -> Batches:
@@ -397,7 +418,7 @@ PARTS = {
     "bootstrap": Part("bootstrap of 30, 100 and 200, beside the releases and kinship", _bootstrap),
     "releases": Part("bootstrap, idle, crash and calls beside the releases", _releases),
     "larger": Part("bootstrap, idle and crash at the largest sizes that fit", _larger),
-    "slowed": Part("bootstrap and crash of 1,000 on one machine, with slowed timers", _slowed),
+    "slowed": Part("bootstrap and crash of 1,000 and 2,000 on one machine, with slowed timers", _slowed),
     "spread": Part("bootstrap with joiners that begin within 10 s, for the paper's table 1", _spread),
     "faults": Part("packet loss and flip-flop; needs root", _faults),
     "noise": Part("loss on every link; needs root", _noise),
@@ -406,12 +427,15 @@ PARTS = {
     "hand-off": Part("the longest call while a shard moves", _hand_off),
     "publish": Part("messages to all members, beside Redis; needs redis-server", _publish),
     "locks": Part("locks, beside ZooKeeper's where it is installed", _locks),
+    "directory": Part("the first and the next owner among workers that share a directory", _directory),
+    "busy": Part("removals and interruptions under a saturated application", _busy),
+    "throughput": Part("the work of such an application, with and without a member", _throughput, False),
     "torchrun": Part("elastic training beside c10d; needs root and PyTorch", _torchrun, repeats=False),
     "placement": Part("the time for a plan", _placement, repeats=False),
     "discovery": Part("the paper's service discovery with nginx", _discovery),
     "datastore": Part("the paper's transaction platform; needs root", _datastore),
     "exclusive": Part("exclusive work under faults; needs root", _exclusive),
-    "details": Part("the figures in the text of the performance page", _details, repeats=False),
+    "details": Part("gRPC alone, many shards, large cuts, and memory under floods", _details, repeats=False),
     "simulated": Part("the paper's experiments at its sizes, simulated", _simulated, False, True),
     "studies": Part("conflicting proposals, the spectrum and costs, simulated", _studies, False, True),
     "growth": Part("bootstrap and crash up to 10,000 members, simulated", _growth, False, True),

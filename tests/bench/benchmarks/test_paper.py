@@ -122,6 +122,21 @@ def test_the_results_of_a_script_are_printed_stored_and_tabulated(tmp_path, monk
     assert "| the first of three nodes is killed | 6 (5 to 7) s | the job fails |" in report(tmp_path)[0]
 
 
+def test_the_tables_of_a_busy_application_keep_their_runs_apart(tmp_path, monkeypatch):
+    for part, system, variant, values in (
+        ("busy", "rapid", "json", {"removals": 0, "interruptions": 1, "work_per_second": 9}),
+        ("busy", "rapid", "json, 3 busy", {"removals": 2, "interruptions": 8}),
+        ("throughput", "rapid", "json", {"removals": 5, "work_per_second": 3}),
+        ("throughput", "none", "json", {"work_per_second": 4}),
+    ):
+        (tmp_path / part).mkdir(exist_ok=True)
+        monkeypatch.setenv(output.DB, str(tmp_path / part / RESULTS))
+        output.record([Result("busy", system, 3, values, variant)])
+    text, _ = report(tmp_path)
+    for row in "again | 0 | 1 |", "again, in all three processes | 2 | 8 |", "again | 3 | 4 | 0.75 |":
+        assert row in text
+
+
 def test_a_ratio_divides_this_version_by_the_last_release(tmp_path):
     with open_store(tmp_path, "releases") as store:
         for system, seconds in (("rapid-0.4.0", 8), ("rapid-0.5.0", 4), ("rapid-embedded", 1)):
