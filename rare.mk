@@ -36,7 +36,7 @@ PROMETHEUS := $(abspath $(SERVERS))/prometheus
 PYTORCH := $(abspath $(SERVERS))/pytorch
 OPENSSH := $(abspath $(SERVERS))/openssh
 
-.PHONY: verify availability coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres
+.PHONY: verify availability availability-tables coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres
 .PHONY: linearizability tooz kubernetes-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
@@ -80,6 +80,10 @@ fuzz: $(VENV)/.installed-fuzz
 ## how long faulty members stay and how often healthy work stops, beside the last releases; OPTIONS=--help
 availability: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.availability $(OPTIONS)
+
+# the section of docs/performance.md, for `make long-checks`
+availability-tables: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.availability.tables
 
 ## schedules and rapid run through kills and stops; installs Celery, and needs Redis
 failover: $(VENV)/.installed-failover

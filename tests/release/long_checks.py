@@ -1,6 +1,7 @@
 """Run the long checks and the measurements on one commit, and write their tables: ``make long-checks``.
 
-A second call skips the checks that have passed on this commit. Logs and results are in build/long-checks.
+A second call skips the checks that have passed with the same files in rapid/, so a mended test does not
+repeat the other checks. Logs and results are in build/long-checks.
 """
 
 import argparse
@@ -12,6 +13,7 @@ import shlex
 import subprocess
 import sys
 import time
+from operator import itemgetter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,6 +37,10 @@ def _worlds(what, kind, minutes, options=""):
     return Check(what, f'make worlds KIND={kind} WORLDS=100000 OPTIONS="{limit}"', minutes)
 
 
+def _paper(what, parts, minutes, options="--runs 1"):
+    return Check(what, f'make paper PARTS={parts} OPTIONS="{options}"', minutes)
+
+
 CHECKS = {
     "members": _worlds("[worlds of real members](#worlds-of-real-members)", "members", 6),
     "crossed": _worlds("[all features at once](#crossed-worlds) under random faults", "crossed", 20),
@@ -54,19 +60,28 @@ CHECKS = {
     "failover": Check("schedules, `rapid run` and `celery beat` through faults", "make failover", 4),
     "tooz": Check("the tests of tooz against [the example driver](locks.md#tooz)", "make tooz", 2),
     "fuzz": Check("coverage-guided fuzzing", "make fuzz", 4),
-    "paper": Check("the measurements of [Performance](performance.md)", 'make paper OPTIONS="--runs 1"', 75),
 }
+FIGURES = {
+    "availability": Check("faults in virtual time", "make availability-tables", 8),
+    "simulated": _paper("the paper's studies and sizes", "studies,growth", 13),
+    "headline": _paper("a plain program", "plain,calls", 8, "--runs 3"),
+    "peers": _paper("other systems", "peers,cold,faults,noise", 17),
+    "large": _paper("1,000 and 2,000 members", "slowed", 10, "--runs 1 --peers none"),
+    "work": _paper("exclusive work", "exclusive,directory,busy,throughput,hand-off,locks", 11),
+    "uses": _paper("applications", "publish,placement,discovery,datastore,torchrun", 13),
+}
+"""The measurements of docs/performance.md."""
 
 
 def find_commit(root):
-    """Return the commit of a tree that has no changes."""
+    """Return the commit of a tree that has no changes, and git's hash of its library."""
 
     def git(*arguments):
         return subprocess.check_output(["git", *arguments], cwd=root, text=True).strip()
 
     if changed := git("status", "--porcelain"):
         raise SystemExit(f"the results must belong to one commit; commit or remove:\n{changed}")
-    return git("rev-parse", "--short=8", "HEAD")
+    return git("rev-parse", "--short=12", "HEAD"), git("rev-parse", "HEAD:rapid")
 
 
 def summarize(log):
@@ -80,24 +95,25 @@ def read_results(out):
 
 
 def run(checks, root, out):
-    """Run the checks that have not passed on this commit, one at a time. Return the names that fail."""
-    commit, earlier, failed = find_commit(root), read_results(out), []
+    """Run the checks that have not passed with this library, one at a time. Return the names that fail."""
+    (commit, library), failed = find_commit(root), []
     out.mkdir(parents=True, exist_ok=True)
     # the variables of the outer make, such as OPTIONS, are not for the checks
     variables = {name: value for name, value in os.environ.items() if name not in ("MAKEFLAGS", "OPTIONS")}
     for name, check in checks.items():
-        if earlier.get(name, {}).items() >= {"commit": commit, "command": check.command, "ok": True}.items():
+        passed = {"library": library, "command": check.command, "ok": True}
+        if read_results(out).get(name, {}).items() >= passed.items():
             continue
         print(f"{name}: {check.command} (about {check.minutes} min)", flush=True)
         began, log = time.monotonic(), out / f"{name}.log"
         with log.open("w") as file:
             options = {"cwd": root, "env": variables, "stdout": file, "stderr": file}
             ok = subprocess.run(shlex.split(check.command), **options, check=False).returncode == 0
-        if find_commit(root) != commit:
+        if find_commit(root)[0] != commit:
             raise SystemExit(f"the commit changed during {name}")
         text = summarize(log.read_text(errors="replace")) if ok else "**It fails.**"
         machine = f"{os.cpu_count()} cores, {platform.system()}, Python {platform.python_version()}"
-        result = {"commit": commit, "command": check.command, "ok": ok, "text": text, "machine": machine}
+        result = passed | {"ok": ok, "commit": commit, "text": text, "machine": machine, "ended": time.time()}
         (out / f"{name}.json").write_text(json.dumps(result))
         print(f"{name}: {text} ({time.monotonic() - began:.0f} s, {log})", flush=True)
         failed += [name] * (not ok)
@@ -105,47 +121,59 @@ def run(checks, root, out):
 
 
 def format_section(checks, results):
-    """Return the section of the manual. It names each commit and machine once."""
+    """Return the section of the manual. It names each library once, by its last commit that has a result."""
     if missing := [name for name in checks if name not in results]:
         raise SystemExit(f"these checks have not run: {', '.join(missing)}")
-    tables = {}
+    tables, in_order = {}, sorted(results.values(), key=itemgetter("ended"))
+    commits = {result["library"]: result["commit"] for result in in_order}
     for name, check in checks.items():
         result = results[name]
         row = f"| {check.what} | `{result['command']}` | {result['text']} |\n"
-        tables.setdefault((result["commit"], result["machine"]), []).append(row)
+        tables.setdefault((commits[result["library"]], result["machine"]), []).append(row)
     parts = [f"{HEADING}\n\n`make long-checks` runs these checks, which take too long for every change.\n"]
     for (commit, machine), rows in tables.items():
-        heading = f"On commit {commit}, with {machine}:\n\n| check | command | result |\n|---|---|---|\n"
-        parts.append(heading + "".join(rows))
+        parts.append(f"With the library of commit {commit}, on {machine}:\n")
+        parts.append("| check | command | result |\n|---|---|---|\n" + "".join(rows))
     return "\n".join(parts)
 
 
 def replace_section(page, section):
-    text, count = re.subn(rf"(?ms)^{HEADING}\n.*?(?=^## |\Z)", lambda _: f"{section}\n", page.read_text())
+    """Replace the section of the page that has the same heading as this one."""
+    heading = section.partition("\n")[0]
+    text, count = re.subn(rf"(?ms)^{heading}\n.*?(?=^## |\Z)", lambda _: f"{section}\n", page.read_text())
     if count != 1:
-        raise SystemExit(f"{page} must have one section {HEADING!r}")
+        raise SystemExit(f"{page} must have one section {heading!r}")
     page.write_text(text)
 
 
+def write_docs(out):
+    """Write the results of the checks and all tables of figures into the manual. Return the exit status."""
+    results, docs = read_results(out), ROOT / "docs"
+    if missing := [name for name in FIGURES if not results.get(name, {}).get("ok")]:
+        raise SystemExit(f"these measurements have not run: {', '.join(missing)}")
+    replace_section(docs / "verification.md", format_section(CHECKS, results))
+    tables = (ROOT / "build" / "availability" / "tables.md").read_text()
+    replace_section(docs / "performance.md", tables)
+    return subprocess.call([sys.executable, "-m", "benchmarks.paper", "--write-docs"], cwd=ROOT)
+
+
 def main():
-    listing = "".join(f"\n  {name:<12}{one.minutes:3} min  {one.command}" for name, one in CHECKS.items())
+    every = CHECKS | FIGURES
+    listing = "".join(f"\n  {name:<13}{one.minutes:3} min  {one.command}" for name, one in every.items())
     parser = argparse.ArgumentParser(
         prog="python -m tests.release.long_checks",
         description=__doc__,
-        epilog=f"checks, about {sum(one.minutes for one in CHECKS.values())} min in all:{listing}",
+        epilog=f"checks, about {sum(one.minutes for one in every.values())} min in all:{listing}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("names", nargs="*", metavar="CHECK", help="only these, such as after a mend (all)")
     parser.add_argument("--write-docs", action="store_true", help="only write the results into the manual")
     options, out = parser.parse_args(), ROOT / "build" / "long-checks"
-    if unknown := set(options.names) - CHECKS.keys():
-        parser.error(f"unknown checks: {', '.join(sorted(unknown))}; expected some of {', '.join(CHECKS)}")
-    checks = {name: CHECKS[name] for name in options.names or CHECKS}
+    if unknown := set(options.names) - every.keys():
+        parser.error(f"unknown checks: {', '.join(sorted(unknown))}; expected some of {', '.join(every)}")
     if options.write_docs:
-        replace_section(ROOT / "docs" / "verification.md", format_section(checks, read_results(out)))
-        if "paper" in checks:
-            sys.exit(subprocess.call([sys.executable, "-m", "benchmarks.paper", "--write-docs"], cwd=ROOT))
-    elif failed := run(checks, ROOT, out):
+        sys.exit(write_docs(out))
+    elif failed := run({name: every[name] for name in options.names or every}, ROOT, out):
         raise SystemExit(f"failed: {', '.join(failed)}")
 
 

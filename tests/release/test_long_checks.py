@@ -5,7 +5,7 @@ import pytest
 from tests.docs.test_commands import check
 from tests.support.processes import run_command
 
-from .long_checks import CHECKS, HEADING, Check, format_section, read_results, replace_section, run
+from .long_checks import CHECKS, FIGURES, HEADING, Check, format_section, read_results, replace_section, run
 
 TINY = {
     "tests": Check(
@@ -15,9 +15,12 @@ TINY = {
 }
 
 
-def commit(root):
+def commit(root, file="rapid/a.py"):
+    (root / file).parent.mkdir(exist_ok=True)
+    (root / file).touch()
+    run_command("git", "add", file, cwd=root)
     identity = ("-c", "user.name=a", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false")
-    run_command("git", *identity, "commit", "--allow-empty", "--message=a", cwd=root)
+    run_command("git", *identity, "commit", "--message=a", cwd=root)
 
 
 @pytest.fixture
@@ -27,7 +30,7 @@ def root(tmp_path):
     return tmp_path / "tree"
 
 
-def test_only_a_check_that_has_passed_on_this_commit_is_skipped(root, tmp_path):
+def test_only_a_check_that_has_passed_with_this_library_is_skipped(root, tmp_path):
     out, page = tmp_path / "out", tmp_path / "page.md"
     assert run(TINY, root, out) == ["worlds"]
     assert "It fails" in format_section(TINY, read_results(out))
@@ -37,11 +40,13 @@ def test_only_a_check_that_has_passed_on_this_commit_is_skipped(root, tmp_path):
     replace_section(page, format_section(TINY, read_results(out)))
     assert "| 1,204 tests pass. |" in page.read_text()
     assert page.read_text().endswith("| 17 worlds pass. |\n\n## Next\n")
-    assert (page.read_text().count("On commit"), "stale" in page.read_text()) == (1, False)
-    commit(root)
+    assert (page.read_text().count("of commit"), "stale" in page.read_text()) == (1, False)
+    commit(root, "tests/a.py")
+    assert (run(TINY, root, out), (tmp_path / "runs").read_text()) == ([], "\n")
+    commit(root, "rapid/b.py")
     run({"tests": TINY["tests"]}, root, out)
     assert (tmp_path / "runs").read_text() == "\n\n"
-    assert format_section(TINY, read_results(out)).count("On commit") == 2
+    assert format_section(TINY, read_results(out)).count("of commit") == 2
 
 
 def test_a_changed_tree_or_a_missing_result_is_refused(root, tmp_path):
@@ -51,6 +56,6 @@ def test_a_changed_tree_or_a_missing_result_is_refused(root, tmp_path):
         format_section(TINY, read_results(tmp_path / "out"))
 
 
-@pytest.mark.parametrize("name", CHECKS)
+@pytest.mark.parametrize("name", CHECKS | FIGURES)
 def test_each_command_exists(name):
-    check(CHECKS[name].command)
+    check((CHECKS | FIGURES)[name].command)
