@@ -82,7 +82,9 @@ class Watch:
         """The same for a task that is in the middle of a step. Its clean-up may handle errors of its own."""
         error = sys.exception()
         is_handling = error is not None and error is not self.handled_before
-        return is_handling and (self.has_heard or steps.is_cancellation(error, self.handled_before))
+        if is_handling and (self.has_heard or steps.is_cancellation(error, self.handled_before)):
+            return True
+        return greenlets.is_cleaning_up(self.task)  # what a greenlet awaits runs outside its handler
 
     def cancel(self) -> None:
         self.is_cancelled, self.has_heard = True, False
