@@ -138,13 +138,13 @@ async def a_partial_answer_ends_no_cluster(network):
 
 async def a_joiner_interrupts_no_work(network):
     service = await start(network, 1)
-    before = dict(service.owners)
+    (founder,), before = service.pods, dict(service.owners)
     service.scale(2)
     await service.settle(10)
-    assert all(
-        service.owners[shard] == term or service.owners[shard][0] is not term[0]
-        for shard, term in before.items()
-    )
+    for _ in range(100):  # the founder's lease now needs the joiner's grants
+        assert founder.cluster.lease.valid, "the founder has lost its lease"
+        await asyncio.sleep(0.1)
+    assert all(term == before[shard] for shard, term in service.owners.items() if term[0] is founder)
 
 
 async def an_evicted_member_continues_alone(network):
@@ -261,7 +261,7 @@ PLANTED = [
     (a_failed_answer_drops_nobody, drop_at_once, "both work"),
     (a_member_without_a_witness_clears_nobody, trust_every_member, "cleared early"),
     (an_outranked_cluster_asks_again_before_it_works, stay_cleared, "both work"),
-    (a_joiner_interrupts_no_work, never_vouch, "needs an operator"),
+    (a_joiner_interrupts_no_work, never_vouch, "has lost its lease"),
 ]
 SCENARIOS = [
     *dict.fromkeys(scenario for scenario, _, _ in PLANTED),
