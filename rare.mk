@@ -37,7 +37,7 @@ PYTORCH := $(abspath $(SERVERS))/pytorch
 OPENSSH := $(abspath $(SERVERS))/openssh
 
 .PHONY: verify availability availability-tables coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres
-.PHONY: linearizability tooz kubernetes-servers prometheus-servers
+.PHONY: verify-cases verify-properties linearizability tooz kubernetes-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
 .PHONY: long-checks package check-package other-python compat neighbours
@@ -47,11 +47,16 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 ## the long cases of the tests, then random worlds; BUDGET=7200 seconds of them
 verify: $(VENV)/.installed-dev
 	began=$$(date +%s) && \
-	$(BIN)/python -m pytest $(IN_PARALLEL) -m verify --timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
-	$(BIN)/python -m pytest $(IN_PARALLEL) --with-long -m 'hypothesis and not verify' --hypothesis-profile verify \
-		--timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS) && \
+	$(MAKE) --no-print-directory verify-cases && $(MAKE) --no-print-directory verify-properties && \
 	left=$$(( $(BUDGET) - $$(date +%s) + began )) && \
 	$(BIN)/rapid simulate --seeds $(SEEDS) --jobs 2 --time-limit $$(( left > 60 ? left : 60 ))
+
+verify-cases: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest $(IN_PARALLEL) -m verify --timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS)
+
+verify-properties: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest $(IN_PARALLEL) --with-long -m 'hypothesis and not verify' --hypothesis-profile verify \
+		--timeout $(BUDGET) --session-timeout $(BUDGET) $(PYTEST_FLAGS)
 
 # measuring makes the longest tests slower than their usual timeout
 ## the branches of the protocol core that its own tests take

@@ -17,12 +17,17 @@ from operator import itemgetter
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.compat.releases import COMMITS
+
 ROOT = Path(__file__).parents[2]
 HEADING = "## Results of the long checks"
 _TOTALS = (
     (r"^=* ?(?:\d+ \w+, )*?(\d+) passed\b", "{:,} tests pass."),
+    (r"^=* ?(?:\d+ \w+, )*?(\d+) skipped\b", "{:,} are skipped."),
     (r"^(?:0 of )?(\d+) (?:worlds failed|seeds, all invariants held)", "{:,} worlds pass."),
 )
+_COMPLETE = r"\[100%\]"
+"""pytest has come to the last test, so the failed ones are all that is left."""
 
 
 class Check(NamedTuple):
@@ -30,6 +35,8 @@ class Check(NamedTuple):
     command: str
     minutes: int
     """An estimate for two cores, or the time limit that the command has."""
+    resumes: bool = False
+    """Whether it is one run of pytest, of which a second attempt repeats only the failed tests."""
 
 
 def _worlds(what, kind, minutes, options=""):
@@ -41,6 +48,10 @@ def _paper(what, parts, minutes, options="--runs 1"):
     return Check(what, f'make paper PARTS={parts} OPTIONS="{options}"', minutes)
 
 
+def _compat(what, options, minutes):
+    return Check(what, f'make compat OPTIONS="{options}"', minutes)
+
+
 CHECKS = {
     "members": _worlds("[worlds of real members](#worlds-of-real-members)", "members", 6),
     "crossed": _worlds("[all features at once](#crossed-worlds) under random faults", "crossed", 20),
@@ -50,11 +61,18 @@ CHECKS = {
     "planned": _worlds("`rapid status` during planned changes", "planned", 3),
     "faulty": _worlds("`rapid status` after a fault", "faulty", 3),
     "protocol": _worlds("[random worlds](#random-worlds) of the protocol", "protocol", 15),
-    "compat": Check(
-        "programs, files and clusters of [earlier releases](#earlier-releases)", "make compat", 35
+    "slow": Check(
+        "slow cases, the paper's cluster sizes and exhaustive searches", "make verify-cases", 30, True
     ),
-    # with one seed, the run ends after the tests and does not fill its budget with worlds
-    "verify": Check("slow cases, the paper's cluster sizes and large searches", "make verify SEEDS=0", 50),
+    "properties": Check("property tests with more examples", "make verify-properties", 8, True),
+    **{
+        release: _compat(f"the tests and programs of {release}", f"--only behaviour --releases {release}", 12)
+        for release in reversed(list(COMMITS)[-2:])
+    },
+    "rolling": _compat("rolling upgrades from [earlier releases](#earlier-releases)", "--only rolling", 6),
+    "compat": _compat(
+        "their names and files, and old and new dependencies", "--only beside upgrade release mixed tests", 10
+    ),
     "network": Check("real processes under network faults (needs root)", "make network", 20),
     "web": Check("real clients and web servers, through restarts and kills", "make web", 6),
     "failover": Check("schedules, `rapid run` and `celery beat` through faults", "make failover", 4),
@@ -101,19 +119,26 @@ def run(checks, root, out):
     # the variables of the outer make, such as OPTIONS, are not for the checks
     variables = {name: value for name, value in os.environ.items() if name not in ("MAKEFLAGS", "OPTIONS")}
     for name, check in checks.items():
-        passed = {"library": library, "command": check.command, "ok": True}
-        if read_results(out).get(name, {}).items() >= passed.items():
+        same, earlier = {"library": library, "command": check.command}, read_results(out).get(name, {})
+        is_retry = earlier.items() >= same.items()
+        if is_retry and earlier["ok"]:
             continue
+        environment, resumes = variables, check.resumes and is_retry and earlier["is_complete"]
+        if check.resumes:
+            flags = f"-o cache_dir={shlex.quote(str(out / name))}" + " --last-failed" * resumes
+            environment = variables | {"PYTEST_FLAGS": f"--verbose {flags}"}
         print(f"{name}: {check.command} (about {check.minutes} min)", flush=True)
         began, log = time.monotonic(), out / f"{name}.log"
-        with log.open("w") as file:
-            options = {"cwd": root, "env": variables, "stdout": file, "stderr": file}
+        with log.open("a" if resumes else "w") as file:
+            options = {"cwd": root, "env": environment, "stdout": file, "stderr": file}
             ok = subprocess.run(shlex.split(check.command), **options, check=False).returncode == 0
         if find_commit(root)[0] != commit:
             raise SystemExit(f"the commit changed during {name}")
-        text = summarize(log.read_text(errors="replace")) if ok else "**It fails.**"
+        printed = log.read_text(errors="replace")
+        text = summarize(printed) if ok else "**It fails.**"
         machine = f"{os.cpu_count()} cores, {platform.system()}, Python {platform.python_version()}"
-        result = passed | {"ok": ok, "commit": commit, "text": text, "machine": machine, "ended": time.time()}
+        result = same | {"ok": ok, "commit": commit, "text": text, "machine": machine, "ended": time.time()}
+        result["is_complete"] = bool(re.search(_COMPLETE, printed))
         (out / f"{name}.json").write_text(json.dumps(result))
         print(f"{name}: {text} ({time.monotonic() - began:.0f} s, {log})", flush=True)
         failed += [name] * (not ok)

@@ -1,5 +1,7 @@
 """The long checks resume where they stopped, belong to one commit, and report what their runners print."""
 
+import sys
+
 import pytest
 
 from tests.docs.test_commands import check
@@ -38,7 +40,7 @@ def test_only_a_check_that_has_passed_with_this_library_is_skipped(root, tmp_pat
     assert (run(TINY, root, out), (tmp_path / "runs").read_text()) == ([], "\n")
     page.write_text(f"# A\n\n{HEADING}\n\nstale\n\n## Next\n")
     replace_section(page, format_section(TINY, read_results(out)))
-    assert "| 1,204 tests pass. |" in page.read_text()
+    assert "| 1,204 tests pass. 3 are skipped. |" in page.read_text()
     assert page.read_text().endswith("| 17 worlds pass. |\n\n## Next\n")
     assert (page.read_text().count("of commit"), "stale" in page.read_text()) == (1, False)
     commit(root, "tests/a.py")
@@ -47,6 +49,22 @@ def test_only_a_check_that_has_passed_with_this_library_is_skipped(root, tmp_pat
     run({"tests": TINY["tests"]}, root, out)
     assert (tmp_path / "runs").read_text() == "\n\n"
     assert format_section(TINY, read_results(out)).count("of commit") == 2
+
+
+def test_a_second_attempt_repeats_only_the_failed_tests_and_counts_all(root, tmp_path):
+    (tmp_path / "pytest.ini").touch()
+    (tmp_path / "test_a.py").write_text(
+        "import os\n"
+        "def test_a(): os.mkdir('../only-once')\n"
+        "def test_b(): assert os.path.exists('../mended')\n"
+    )
+    checks = {
+        "a": Check("a", f"sh -c '{sys.executable} -m pytest ../test_a.py $PYTEST_FLAGS'", 1, resumes=True)
+    }
+    assert run(checks, root, tmp_path / "out") == ["a"]
+    (tmp_path / "mended").touch()
+    assert run(checks, root, tmp_path / "out") == []
+    assert read_results(tmp_path / "out")["a"]["text"] == "2 tests pass."
 
 
 def test_a_changed_tree_or_a_missing_result_is_refused(root, tmp_path):
