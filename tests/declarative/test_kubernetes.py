@@ -143,5 +143,6 @@ def test_all_policies_together_are_solved_as_by_trying_everything(cluster: Clust
 @pytest.mark.timeout(3600)
 @given(CLUSTERS, st.sets(st.sampled_from(list(POLICIES)), min_size=1))
 @settings(max_examples=10_000, deadline=None, suppress_health_check=list(HealthCheck))
+@pytest.mark.bulk
 def test_any_policies_together_are_solved_as_by_trying_everything(cluster: Cluster, names: set[str]) -> None:
     schedule(cluster, names)

@@ -80,5 +80,6 @@ def test_a_plan_is_the_best_of_all_placements(rows: Tables, policy: str, choices
 @pytest.mark.timeout(3600)
 @given(rows=tables(), policy=policies(), choices=LIMITS)
 @settings(max_examples=10_000, deadline=None, suppress_health_check=list(HealthCheck))
+@pytest.mark.bulk
 def test_a_plan_is_the_best_of_all_placements_for_thousands(rows: Tables, policy: str, choices: int) -> None:
     check(rows, policy, choices)

@@ -94,5 +94,6 @@ def test_the_program_allows_what_the_policy_does(policy: str, states: list[Table
 @pytest.mark.timeout(3600)
 @given(policy=policies(), states=STATES)
 @settings(max_examples=5_000, deadline=None, suppress_health_check=list(HealthCheck))
+@pytest.mark.bulk
 def test_the_program_allows_what_the_policy_does_for_thousands(policy: str, states: list[Tables]) -> None:
     check(policy, states)

@@ -121,6 +121,7 @@ def test_one_faulty_member_has_no_other_removed(size: int) -> None:
 
 @pytest.mark.verify
 @pytest.mark.parametrize("size", SIZES)
+@pytest.mark.bulk
 def test_one_faulty_member_has_no_other_removed_in_a_thousand_address_sets(size: int) -> None:
     hold_for_all(address_sets(size, 1000))
 

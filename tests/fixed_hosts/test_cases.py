@@ -36,6 +36,7 @@ def test_a_sample(name):
 @pytest.mark.parametrize(
     ("size", "style"), [(size, style) for size in cases.SIZES for style in cases.styles(size)], ids=str
 )
+@pytest.mark.bulk
 def test_all_cases(size, style, kind):
     for case in kind(size, style):
         try:

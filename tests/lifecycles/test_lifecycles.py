@@ -19,6 +19,7 @@ def test_one_replica_heals_with_default_settings(seed):
 @pytest.mark.verify
 @pytest.mark.parametrize("witness", [True, False])
 @pytest.mark.parametrize("seed", range(60))
+@pytest.mark.bulk
 def test_any_lifecycle_heals(seed, witness):
     run_lifecycle(seed, witness=witness)
 

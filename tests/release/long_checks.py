@@ -13,11 +13,13 @@ import shlex
 import subprocess
 import sys
 import time
+from collections import Counter
 from operator import itemgetter
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.compat.releases import COMMITS
+from tests.release.resume import read_outcomes
 
 ROOT = Path(__file__).parents[2]
 HEADING = "## Results of the long checks"
@@ -26,8 +28,6 @@ _TOTALS = (
     (r"^=* ?(?:\d+ \w+, )*?(\d+) skipped\b", "{:,} are skipped."),
     (r"^(?:0 of )?(\d+) (?:worlds failed|seeds, all invariants held)", "{:,} worlds pass."),
 )
-_COMPLETE = r"\[100%\]"
-"""pytest has come to the last test, so the failed ones are all that is left."""
 
 
 class Check(NamedTuple):
@@ -36,7 +36,7 @@ class Check(NamedTuple):
     minutes: int
     """An estimate for two cores, or the time limit that the command has."""
     resumes: bool = False
-    """Whether it is one run of pytest, of which a second attempt repeats only the failed tests."""
+    """Whether it is one run of pytest, of which a second attempt omits the tests that have passed."""
 
 
 def _worlds(what, kind, minutes, options=""):
@@ -61,10 +61,8 @@ CHECKS = {
     "planned": _worlds("`rapid status` during planned changes", "planned", 3),
     "faulty": _worlds("`rapid status` after a fault", "faulty", 3),
     "protocol": _worlds("[random worlds](#random-worlds) of the protocol", "protocol", 15),
-    "slow": Check(
-        "slow cases, the paper's cluster sizes and exhaustive searches", "make verify-cases", 30, True
-    ),
-    "properties": Check("property tests with more examples", "make verify-properties", 8, True),
+    "slow": Check("slow cases and the paper's cluster sizes", "make verify-cases", 35, resumes=True),
+    "properties": Check("property tests with more examples", "make verify-properties", 8, resumes=True),
     **{
         release: _compat(f"the tests and programs of {release}", f"--only behaviour --releases {release}", 12)
         for release in reversed(list(COMMITS)[-2:])
@@ -120,25 +118,24 @@ def run(checks, root, out):
     variables = {name: value for name, value in os.environ.items() if name not in ("MAKEFLAGS", "OPTIONS")}
     for name, check in checks.items():
         same, earlier = {"library": library, "command": check.command}, read_results(out).get(name, {})
-        is_retry = earlier.items() >= same.items()
-        if is_retry and earlier["ok"]:
+        if earlier.items() >= same.items() and earlier["ok"]:
             continue
-        environment, resumes = variables, check.resumes and is_retry and earlier["is_complete"]
-        if check.resumes:
-            flags = f"-o cache_dir={shlex.quote(str(out / name))}" + " --last-failed" * resumes
-            environment = variables | {"PYTEST_FLAGS": f"--verbose {flags}"}
+        ledger = out / f"{name}-{library[:12]}.txt"
+        flags = f"--verbose --durations=20 -p tests.release.resume --resume={shlex.quote(str(ledger))}"
+        environment = variables | ({"PYTEST_FLAGS": flags} if check.resumes else {})
         print(f"{name}: {check.command} (about {check.minutes} min)", flush=True)
         began, log = time.monotonic(), out / f"{name}.log"
-        with log.open("a" if resumes else "w") as file:
+        with log.open("w") as file:
             options = {"cwd": root, "env": environment, "stdout": file, "stderr": file}
             ok = subprocess.run(shlex.split(check.command), **options, check=False).returncode == 0
         if find_commit(root)[0] != commit:
             raise SystemExit(f"the commit changed during {name}")
         printed = log.read_text(errors="replace")
+        if check.resumes:  # the totals of all attempts
+            printed = ", ".join(f"{n} {name}" for name, n in Counter(read_outcomes(ledger).values()).items())
         text = summarize(printed) if ok else "**It fails.**"
         machine = f"{os.cpu_count()} cores, {platform.system()}, Python {platform.python_version()}"
         result = same | {"ok": ok, "commit": commit, "text": text, "machine": machine, "ended": time.time()}
-        result["is_complete"] = bool(re.search(_COMPLETE, printed))
         (out / f"{name}.json").write_text(json.dumps(result))
         print(f"{name}: {text} ({time.monotonic() - began:.0f} s, {log})", flush=True)
         failed += [name] * (not ok)

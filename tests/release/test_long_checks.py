@@ -7,7 +7,17 @@ import pytest
 from tests.docs.test_commands import check
 from tests.support.processes import run_command
 
-from .long_checks import CHECKS, FIGURES, HEADING, Check, format_section, read_results, replace_section, run
+from .long_checks import (
+    CHECKS,
+    FIGURES,
+    HEADING,
+    ROOT,
+    Check,
+    format_section,
+    read_results,
+    replace_section,
+    run,
+)
 
 TINY = {
     "tests": Check(
@@ -59,7 +69,12 @@ def test_a_second_attempt_repeats_only_the_failed_tests_and_counts_all(root, tmp
         "def test_b(): assert os.path.exists('../mended')\n"
     )
     checks = {
-        "a": Check("a", f"sh -c '{sys.executable} -m pytest ../test_a.py $PYTEST_FLAGS'", 1, resumes=True)
+        "a": Check(
+            "a",
+            f"env PYTHONPATH={ROOT} sh -c '{sys.executable} -m pytest ../test_a.py $PYTEST_FLAGS'",
+            1,
+            resumes=True,
+        )
     }
     assert run(checks, root, tmp_path / "out") == ["a"]
     (tmp_path / "mended").touch()

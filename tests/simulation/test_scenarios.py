@@ -118,6 +118,7 @@ def test_a_little_loss_everywhere() -> None:
 
 @verify
 @pytest.mark.timeout(3600)
+@pytest.mark.bulk
 def test_a_little_loss_everywhere_for_a_day() -> None:
     scenarios.light_loss(12, hours=24.0)
 

@@ -31,6 +31,7 @@ def test_worlds_repeat_in_another_process() -> None:
 
 
 @pytest.mark.verify
+@pytest.mark.bulk
 def test_many_worlds_keep_all_promises() -> None:
     command = [sys.executable, "-m", "tests.worlds", "--seeds", "100-1099", "--jobs", "2", "--replay", "40"]
     ran = run_command(*command, cwd=ROOT, check=False)

@@ -41,6 +41,7 @@ def test_the_check_finds_observers_that_ignore_the_noise(monkeypatch) -> None:
 
 @pytest.mark.verify
 @pytest.mark.timeout(3600)
+@pytest.mark.bulk
 def test_an_hour_of_ten_per_cent_loss_removes_none_of_200() -> None:
     assert not is_anyone_removed(Link(loss=0.1), size=200, voters=200, seconds=3600.0)
 

@@ -26,6 +26,7 @@ def test_a_crossed_world_keeps_all_promises(seed) -> None:
 
 
 @pytest.mark.verify
+@pytest.mark.bulk
 def test_many_crossed_worlds_keep_all_promises() -> None:
     options = ["--crossed", "--seeds", "100-599", "--jobs", "2", "--replay", "20"]
     ran = run_command(sys.executable, "-m", "tests.worlds", *options, cwd=ROOT, check=False)
