@@ -64,22 +64,22 @@ CHECKS = {
     "slow": Check("slow cases and the paper's cluster sizes", "make verify-cases", 35, resumes=True),
     "properties": Check("property tests with more examples", "make verify-properties", 8, resumes=True),
     **{
-        release: _compat(f"the tests and programs of {release}", f"--only behaviour --releases {release}", 12)
+        release: _compat(f"the tests and programs of {release}", f"--only behaviour --releases {release}", 7)
         for release in reversed(list(COMMITS)[-2:])
     },
-    "rolling": _compat("rolling upgrades from [earlier releases](#earlier-releases)", "--only rolling", 6),
+    "rolling": _compat("rolling upgrades from [earlier releases](#earlier-releases)", "--only rolling", 12),
     "compat": _compat(
         "their names and files, and old and new dependencies", "--only beside upgrade release mixed tests", 10
     ),
-    "network": Check("real processes under network faults (needs root)", "make network", 20),
+    "network": Check("real processes under network faults (needs root)", "make network", 30),
     "web": Check("real clients and web servers, through restarts and kills", "make web", 6),
-    "failover": Check("schedules, `rapid run` and `celery beat` through faults", "make failover", 4),
+    "failover": Check("schedules, `rapid run` and `celery beat` through faults", "make failover", 7),
     "tooz": Check("the tests of tooz against [the example driver](locks.md#tooz)", "make tooz", 2),
     "fuzz": Check("coverage-guided fuzzing", "make fuzz", 4),
 }
 FIGURES = {
-    "availability": Check("faults in virtual time", "make availability-tables", 8),
-    "simulated": _paper("the paper's studies and sizes", "studies,growth", 13),
+    "availability": Check("faults in virtual time", "make availability-tables", 2),
+    "simulated": _paper("the paper's studies", "studies", 5),
     "headline": _paper("a plain program", "plain,calls", 8, "--runs 3"),
     "peers": _paper("other systems", "peers,cold,faults,noise", 17),
     "large": _paper("1,000 and 2,000 members", "slowed", 10, "--runs 1 --peers none"),
