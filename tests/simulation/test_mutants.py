@@ -194,7 +194,8 @@ def a_coordinator_crashes() -> None:
 
 
 def a_rack_hears_nothing() -> None:
-    rack_loss(12, 1, loss=1.0)
+    for seed in range(1, 6):  # in about one of four, the rack has enough rings of a healthy member
+        rack_loss(20, seed, loss=1.0)
 
 
 def cut_off_from_half_of_the_observers() -> None:

@@ -196,9 +196,9 @@ async def test_the_status_says_whether_a_failed_request_may_have_run(rapid_netwo
     async with replicas(rapid_network, timeout=1.5) as (a, b):
         key = b.key
         slow = await b.client.get(f"/t/{key}/slow")
-        rapid_network.partition(b.cluster)
+        # no partition, because a request on a connection that the hand-off has left open may have run
+        await rapid_network.crash(b.cluster)
         unsent = await a.client.post(f"/t/{key}")
-        rapid_network.heal()
     assert not any(b.counters.values())
     assert (unsent.status_code, unsent.headers["rapid-outcome"]) == (503, "not-executed")
     assert (slow.status_code, slow.headers["rapid-outcome"]) == (504, "unknown")
