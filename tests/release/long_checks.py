@@ -103,7 +103,8 @@ def find_commit(root):
 def summarize(log):
     """Return a sentence for each total that the test runners in a log have printed."""
     totals = [(sum(map(int, re.findall(pattern, log, re.MULTILINE))), text) for pattern, text in _TOTALS]
-    return " ".join(text.format(total) for total, text in totals if total) or "It passes."
+    sentences = " ".join(text.format(total) for total, text in totals if total) or "It passes."
+    return sentences.replace(" 1 are ", " 1 is ")
 
 
 def read_results(out):
