@@ -127,6 +127,7 @@ PEERS = (
     Peer("rapid-0.3.0", "0.3.0", "release-0.3.0", gives_up=True),
     Peer("rapid-0.4.0", "0.4.0", "release-0.4.0", gives_up=True),
     Peer("rapid-0.5.0", "0.5.0", "release-0.5.0", gives_up=True),
+    Peer("rapid-0.6.0", "0.6.0", "release-0.6.0", gives_up=True),
 )
 
 

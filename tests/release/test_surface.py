@@ -80,6 +80,8 @@ def test_a_cluster_takes_each_argument_of_the_release(path, tmp_path):
         "health_check": None,
         "self_check": None,
         "leave_at_sigterm": False,
+        "announce_age": True,
+        "share_gil": False,
     }
     signatures = [python.parse(surface["signatures"][path]) for surface in RELEASES.values()]
     assert {"listen", *arguments} == {name for each in signatures for name in each.parameters}
@@ -129,7 +131,7 @@ def test_a_changed_signature_is_found(now, problem):
 
 def test_a_lost_argument_of_the_library_is_found(monkeypatch):
     assert "role" in inspect.signature(rapid.View.leader).parameters
-    monkeypatch.setattr(rapid.View, "leader", lambda self, *, where=None, name="": None)
+    monkeypatch.setattr(rapid.View, "leader", lambda self, *, where=None, name="", oldest=False: None)
     assert broken_signatures() == ["rapid:View.leader: role= is refused"]
 
 

@@ -270,6 +270,9 @@ def write_results(folder):
     if (root / "rapid" / "bench" / "layout.py").exists():
         layout = "--members-per-process 2 --slow 2 --kill 2"
         sessions.append(f"run crash --nodes 7 --runs 1 --peers rapid-embedded --settle 1 --window 1 {layout}")
+    if (root / "rapid" / "bench" / "sweep.py").exists():
+        sweep = "--vary gossip_interval=20ms,80ms --limit 90"
+        sessions.append(f"run bootstrap --nodes 3 --runs 1 --peers rapid-embedded --settle 0.2 {sweep}")
     for number, options in enumerate(sessions, 1):
         subprocess.run([*bench, *options.split(), "--db", file], cwd=root, check=True)
         with closing(sqlite3.connect(file)) as db, db:
