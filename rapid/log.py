@@ -1,7 +1,8 @@
 """The library's log: the standard logger ``rapid``, or structlog's where the application has configured that.
 
-Handlers run on a separate thread, so that one that blocks or raises holds up nothing else. Without a logging
-configuration, only errors and problems of the application's work (:meth:`Log.report`) are printed.
+Handlers run on a separate thread, so that one that blocks or raises holds up nothing else, but in the context
+of the code that has logged. Without a logging configuration, only errors and problems of the application's
+work (:meth:`Log.report`) are printed.
 
 This module never imports structlog first, which would take a third of a member's start.
 """
@@ -16,6 +17,7 @@ from functools import partial
 from types import FrameType
 from typing import Any
 
+from rapid.log_context import bind_context
 from rapid.log_thread import LIMIT, LogThread
 
 LOGGER = logging.getLogger("rapid")
@@ -85,7 +87,7 @@ class Log:
     def relay(self, logger: logging.Logger, handle: Callable[[], None], level: int) -> None:
         """Have a logger handle a record, on the log's thread if a handler could block."""
         if _has_receiver(logger, level):
-            self._submit(handle)
+            self._submit(handle, level)
         elif logger.hasHandlers():  # otherwise the standard library would print the record
             # no handler takes it, but monitoring that patches the logger, as sentry-sdk does, must see it
             handle()
@@ -96,7 +98,7 @@ class Log:
                 return
             if _uses_structlog():
                 if _is_enabled_in_structlog(level):
-                    self._submit(partial(_emit_structured, level, event, fields))
+                    self._submit(partial(_emit_structured, level, event, fields), level)
             elif LOGGER.isEnabledFor(level):
                 # made here, with the time, the thread and the line of the caller
                 record = _record(level, event, fields, sys._getframe(2))
@@ -105,14 +107,14 @@ class Log:
                 self.relay(LOGGER, partial(LOGGER.handle, record), level)
                 is_urgent = last_resort or level >= logging.ERROR
                 if is_urgent and logging.lastResort and not _has_receiver(LOGGER, logging.CRITICAL):
-                    self._submit(partial(logging.lastResort.emit, record))
+                    self._submit(partial(logging.lastResort.emit, record), level)
         except BaseException:
             # a record factory of the application, or its monitoring, has raised
             self._thread.drop()
 
-    def _submit(self, emit: Callable[[], None]) -> None:
+    def _submit(self, emit: Callable[[], None], level: int) -> None:
         if self.queued:
-            self._thread.submit(emit)
+            self._thread.submit(bind_context(emit, level))
         else:
             self._thread.call(emit)
 

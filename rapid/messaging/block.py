@@ -24,6 +24,7 @@ from rapid.errors import (
     StateError,
     WaitTimeout,
 )
+from rapid.isolation import isolate
 from rapid.log import log
 from rapid.messaging.exchange import Exchange
 from rapid.messaging.inbox import Inbox
@@ -34,7 +35,6 @@ from rapid.runtime.services import services_of
 from rapid.runtime.services.loop_watch import LoopWatch
 from rapid.views.view import Evicted, QuorumLost, ViewChange, ViewGap
 from rapid.work.calls import check_bytes
-from rapid.work.isolation import isolate
 
 if TYPE_CHECKING:
     from rapid import Changes

@@ -7,10 +7,10 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Generic
 
 from rapid.errors import LeaseLost
+from rapid.isolation import isolate
 from rapid.runtime.services.clock import clock
 from rapid.views.hashing import Key
 from rapid.work.calls import HOLD, NOT_READY, RAISED, RESULT, Request, call_service, check_bytes
-from rapid.work.isolation import isolate
 from rapid.work.origin import Origin
 
 if TYPE_CHECKING:

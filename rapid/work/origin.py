@@ -21,7 +21,7 @@ class Origin(NamedTuple):
     """Whether the drain of an item waits for the chain. Only such a chain is served during a drain."""
 
 
-find_origin: ContextVar[Callable[[], Origin | None] | None] = ContextVar("find_origin", default=None)
+find_origin: ContextVar[Callable[[], Origin | None] | None] = ContextVar("rapid.origin", default=None)
 """Returns the origin of a call that the present task makes; None when no move can wait for that call."""
 
 

@@ -64,9 +64,9 @@ class StepGuard(Protocol):
     def allows_eager_start(self) -> bool: ...
 
 
-guards: ContextVar[tuple[StepGuard, ...]] = ContextVar("guards", default=())
+guards: ContextVar[tuple[StepGuard, ...]] = ContextVar("rapid.guards", default=())
 """The guards of the present task, the outermost first."""
-timers: ContextVar[tuple[StepGuard, ...]] = ContextVar("timers", default=())
+timers: ContextVar[tuple[StepGuard, ...]] = ContextVar("rapid.timers", default=())
 """The guards whose work has set the timer from which the present context descends."""
 
 

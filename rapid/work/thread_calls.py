@@ -51,7 +51,7 @@ class ThreadCalls:
                 self._running -= 1
 
 
-_current: ContextVar[ThreadCalls | None] = ContextVar("thread_calls", default=None)
+_current: ContextVar[ThreadCalls | None] = ContextVar("rapid.thread_calls", default=None)
 
 
 @contextmanager

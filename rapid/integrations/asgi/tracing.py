@@ -16,7 +16,7 @@ from traceback import walk_tb
 from typing import Any
 
 from rapid.integrations.asgi.messages import Application, Receive, Scope, Send
-from rapid.work.isolation import find_sentry
+from rapid.isolation import find_sentry
 
 _SENTRY, _OPENTELEMETRY = "sentry", "opentelemetry"
 

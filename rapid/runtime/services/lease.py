@@ -106,7 +106,7 @@ class Lease:
         return f"Lease({self.remaining:.1f} s remaining)"
 
 
-current: ContextVar[Lease | None] = ContextVar("current", default=None)
+current: ContextVar[Lease | None] = ContextVar("rapid.lease", default=None)
 """The lease of the exclusive work that the present task does."""
 
 
