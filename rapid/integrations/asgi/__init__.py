@@ -25,6 +25,7 @@ from rapid.errors import (
     WireError,
 )
 from rapid.integrations.asgi.failures import UnknownOutcomes, report
+from rapid.integrations.asgi.host import Host
 from rapid.integrations.asgi.identity import claim, find_marks
 from rapid.integrations.asgi.keys import path_key, route_path
 from rapid.integrations.asgi.lifespan import OwnLifespan, lacks_lifespan
@@ -234,8 +235,8 @@ class ShardMiddleware:
 
     def _find_trace(self, scope: Scope) -> Trace:
         """Return the trace of the present request, and name it by its route."""
-        trace = Trace()
-        if trace.needs_route(scope) and (route := find_route(self._find_routes(), scope)):
+        trace = Trace(scope)
+        if trace.needs_route() and (route := find_route(self._find_routes(), scope)):
             trace.name(scope, route)
         return trace
 
@@ -249,12 +250,12 @@ class ShardMiddleware:
     async def _serve_lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Run the block between the end of the application's start-up and the beginning of its shutdown."""
         self._lifespan = scope
-        answered = False
+        host, answered = Host(scope.get("app")), False  # before an application inside names itself there
 
         async def send_after_entering(message: Message) -> None:
             nonlocal answered
             if message["type"] == "lifespan.startup.complete":
-                await self._enter(block)
+                await self._enter(block, host)
             answered = True
             await send(message)
 
@@ -272,7 +273,7 @@ class ShardMiddleware:
                 await send({"type": "lifespan.startup.failed", "message": repr(error)})
             raise
 
-    async def _enter(self, stack: AsyncExitStack) -> None:
+    async def _enter(self, stack: AsyncExitStack, host: Host) -> None:
         cluster = self._lifespan.get("state", {}).get(CLUSTER)
         if not isinstance(cluster, rapid.Cluster):
             raise StateError(
@@ -297,7 +298,7 @@ class ShardMiddleware:
         self._tunnels = Tunnels(services, f"asgi:tunnels:{name}")
         stack.push_async_callback(self._tunnels.close)
         owner = self._owner = Owner(
-            self._app, self._lifespan, self._tunnels, self._run, self._timeout, self._body_limit
+            self._app, host, self._lifespan, self._tunnels, self._run, self._timeout, self._body_limit
         )
         self._service = f"asgi:open:{name}"
         stack.callback(services.calls.serve(self._service, owner.accept))

@@ -6,10 +6,11 @@ import asyncio
 import logging
 import sys
 from math import inf
-from typing import Any, Protocol
+from typing import Protocol
 
+from rapid.integrations.asgi.host import Host
 from rapid.integrations.asgi.messages import Application, Message, Receive, Scope, Send, respond
-from rapid.integrations.asgi.tracing import continue_trace
+from rapid.integrations.asgi.tracing import Trace, continue_trace
 from rapid.log import LOGGER, log
 
 _SERVER_LOGGERS = ("uvicorn.error", "hypercorn.error")
@@ -34,56 +35,36 @@ class Channel(Protocol):
 
 
 async def serve_forwarded(
-    app: Application, scope: Scope, channel: Channel, forwarding: Scope
+    host: Host, app: Application, scope: Scope, channel: Channel, forwarding: Scope
 ) -> Exception | None:
     """Run a request in its trace. Answer and report its exception, and return it."""
     routine: Exception | None = None
+    failed_in: Trace | None = None
 
     async def run(scope: Scope, receive: Receive, send: Send) -> None:
-        nonlocal routine
+        nonlocal routine, failed_in
         try:
             await app(scope, receive, send)
         except Exception as error:
             if channel.is_routine(error):
                 routine = error
                 return
+            failed_in = Trace(scope)
             try:
-                await run_error_handler(error, scope, receive, send if channel.can_answer else None)
+                await host.handle_error(error, scope, receive, send if channel.can_answer else None)
             finally:
                 if channel.can_answer:
                     await respond(scope, send, 500, "Internal Server Error")
             raise
 
     try:
-        await continue_trace(run, forwarding)(scope, channel.receive, channel.send)
+        await continue_trace(host, run, forwarding)(scope, channel.receive, channel.send)
     except Exception as error:
-        report(error, scope)
+        # only now, as a server does: a tool that also reads the log knows the exception by then
+        with (failed_in or Trace(scope)).resume():
+            report(error, scope)
         return error
     return routine
-
-
-async def run_error_handler(error: Exception, scope: Scope, receive: Receive, send: Send | None) -> None:
-    """Have Starlette handle an exception, and raise it again. Its own layer is outside of all middleware.
-
-    Without ``send`` it is too late for an answer. The handler still runs, as it does in Starlette.
-    """
-
-    async def fail(scope: Scope, receive: Receive, inner_send: Send) -> None:
-        if send is None:
-            await inner_send({"type": "http.response.start"})  # so that the layer drops the handler's answer
-        raise error
-
-    async def discard(message: Message) -> None:
-        pass
-
-    app: Any = scope.get("app")
-    kind: Any = getattr(sys.modules.get("starlette.applications"), "Starlette", ())
-    if isinstance(app, kind):
-        found = [handler for key, handler in app.exception_handlers.items() if key in (500, Exception)]
-        layer = sys.modules["starlette.middleware.errors"].ServerErrorMiddleware
-        await layer(fail, handler=found[-1] if found else None, debug=app.debug)(
-            scope, receive, send or discard
-        )
 
 
 class UnknownOutcomes:
@@ -102,7 +83,9 @@ class UnknownOutcomes:
                 path=scope["path"][:200],
                 reason=reason,
                 remedy="an owner cancels its requests when its lease lapses; if its warnings or its counter "
-                "lease_lapses show that, give it more CPU time or raise settings.lease",
+                "lease_lapses show that, give it more CPU time or raise settings.lease, which also delays "
+                "failovers and a new cluster's first work; for breakpoints, see 'On your own machine' in the "
+                "manual",
             )
 
 
@@ -113,12 +96,12 @@ def report(error: BaseException, scope: Scope) -> None:
     """
     method, path = scope.get("method", "GET"), scope["path"][:200]
     server = next((one for one in map(logging.getLogger, _SERVER_LOGGERS) if _list_outputs(one)), None)
-    outputs: set[object] = set()
-    if server is None or log.is_configured:
-        log.report(logging.ERROR, "a forwarded request failed", method=method, path=path, exc_info=error)
-        outputs = _list_outputs(LOGGER) or {_CONSOLE}  # structlog prints by default
+    outputs = (_list_outputs(LOGGER) or {_CONSOLE}) if log.is_configured else set()  # structlog prints
+    # the server's comes first, so that the context of the queued record shows the exception as reported
     if server is not None and outputs.isdisjoint(_list_outputs(server)):
         server.error("a forwarded request failed method=%r path=%r", method, path, exc_info=error)
+    if server is None or log.is_configured:
+        log.report(logging.ERROR, "a forwarded request failed", method=method, path=path, exc_info=error)
 
 
 def _list_outputs(logger: logging.Logger | None) -> set[object]:

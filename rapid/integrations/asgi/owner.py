@@ -10,7 +10,8 @@ from typing import Any
 
 import rapid
 from rapid.errors import LeaseLost, NotExecuted, WireError
-from rapid.integrations.asgi.failures import report, run_error_handler, serve_forwarded
+from rapid.integrations.asgi.failures import report, serve_forwarded
+from rapid.integrations.asgi.host import Host
 from rapid.integrations.asgi.messages import (
     STREAM,
     UNKNOWN,
@@ -61,20 +62,20 @@ class Waiting:
     is_answered: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the call has returned. Until then its timeout may still answer the client."""
 
-    async def fail(self, error: Exception, receive: Receive) -> None:
+    async def fail(self, host: Host, error: Exception, receive: Receive) -> None:
         """Pass an exception to the server's task, or handle and report it if that has given up."""
         if not self.is_answered.is_set():
             self.error = error
             return
-        self.trace.restore_variables()
-        try:
-            with self.trace.resume():
-                await run_error_handler(error, self.scope, receive, None)
-        except Exception as raised:  # the same one, unless the handler has failed
-            error = raised
-        finally:
-            self.trace.record(error)
-            report(error, self.scope)
+        with self.trace.resume():
+            self.trace.restore_variables()
+            try:
+                await host.handle_error(error, self.scope, receive, None)
+            except Exception as raised:  # the same one, unless the handler has failed
+                error = raised
+            finally:
+                self.trace.record(host, error, self.scope)
+                report(error, self.scope)
 
     def restore(self, scope: Scope) -> None:
         """Give the server's task what the application has left for the handler of its exception."""
@@ -157,6 +158,7 @@ class Owner:
     def __init__(
         self,
         app: Application,
+        host: Host,
         lifespan: Scope,
         tunnels: Tunnels,
         run: Callable[[Any, rapid.FencingToken], Awaitable[object]] | None,
@@ -165,6 +167,7 @@ class Owner:
     ) -> None:
         self.waiting: dict[int, Waiting] = {}
         self._app = app
+        self._host = host
         self._lifespan = lifespan
         self._cluster: rapid.Cluster = lifespan["state"][CLUSTER]
         self._services = services_of(self._cluster)
@@ -241,13 +244,15 @@ class Owner:
                 if isinstance(error, LeaseLost) and not response.is_complete:
                     raise error  # the caller learns that the outcome is unknown
                 if caller.local is not None:
-                    await caller.local.fail(error, response.receive)
+                    await caller.local.fail(self._host, error, response.receive)
                     return response.encode() if response.is_complete else b""
             return response.encode()
         finally:
             if not (caller.is_streaming or task.done()):
                 task.cancel()
                 await asyncio.wait([task])
+                if caller.local is not None and not has_moved(task) and (error := task.result()) is not None:
+                    await caller.local.fail(self._host, error, response.receive)  # its clean-up has failed
 
     async def _record(self, scope: Scope, response: Recorder, caller: _Caller) -> Exception | None:
         """Run the application, and return its exception, unless that only says that the client has gone."""
@@ -264,7 +269,8 @@ class Owner:
                 raise
 
         if caller.local is None:
-            return await serve_forwarded(run, scope, response, caller.forwarding)
+            return await serve_forwarded(self._host, run, scope, response, caller.forwarding)
+        scope.update(caller.local.trace.telemetry)
         caller.local.scope = scope
         return await _serve_local(run, scope, response.receive, response.send, caller.local.trace)
 
@@ -328,7 +334,7 @@ class Owner:
         client, how = Remote(scope, tunnel), MOVED
         try:
             task = await self._run_connection(
-                shard, scope, lambda: serve_forwarded(self._app, scope, client, forwarding)
+                shard, scope, lambda: serve_forwarded(self._host, self._app, scope, client, forwarding)
             )
             if task is not None and not has_moved(task):
                 how = DONE if task.result() is None or client.has_answered else FAILED

@@ -1,8 +1,8 @@
 """Continues a request's trace on its owner, and reports its exception to Sentry and OpenTelemetry there.
 
-Both libraries hook in outside of all middleware, where a forwarded request does not pass. Running those
-layers again on the owner would count the request twice. Neither library is imported here: one that the
-application has not loaded has nothing to report.
+Both libraries hook in outside of all middleware, where a forwarded request does not pass. Running the whole
+application on the owner would count the request twice, and repeat its outer middleware. Neither library is
+imported here: one that the application has not loaded has nothing to report.
 """
 
 from __future__ import annotations
@@ -11,20 +11,27 @@ import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar, copy_context
+from functools import partial
 from importlib import import_module
 from traceback import walk_tb
 from typing import Any
 
+from rapid.integrations.asgi.host import TELEMETRY, Host
 from rapid.integrations.asgi.messages import Application, Receive, Scope, Send
 from rapid.isolation import find_sentry
 
 _SENTRY, _OPENTELEMETRY = "sentry", "opentelemetry"
+_SENTRY_ASGI = "sentry_sdk.integrations.asgi"
+_OPERATION = "rapid.forwarded"
+"""Replaces ``http.server`` on the owner, by which Sentry counts requests."""
 
 
 class Trace:
-    """The span, the scopes and the context variables of a request, on the replica that has received it."""
+    """The span, the scopes and the context variables of a request, on the present task."""
 
-    def __init__(self) -> None:
+    def __init__(self, scope: Scope) -> None:
+        self.telemetry = {TELEMETRY: scope[TELEMETRY]} if TELEMETRY in scope else {}
+        """The entries that a copy of the request's scope needs in this process."""
         self.forwarding: dict[str, Any] = {}
         """The fields of the request with which :func:`continue_trace` goes on in another process."""
         carrier: dict[str, dict[str, str]] = {}
@@ -34,19 +41,23 @@ class Trace:
         self._sentry = sentry = find_sentry()
         if sentry is not None:
             self._scopes = sentry.get_isolation_scope(), sentry.get_current_scope()
-            if sentry.get_current_span() is not None:  # otherwise these would be the process' own trace
+            if _find_sentry_span(sentry) is not None:  # otherwise these would be the process' own trace
                 carrier[_SENTRY] = dict(sentry.get_current_scope().iter_trace_propagation_headers())
-        if (api := sys.modules.get("opentelemetry.trace")) and (
-            span := api.get_current_span()
-        ).get_span_context().is_valid:
-            self._span, self._context = span, import_module("opentelemetry.context").get_current()
-            import_module("opentelemetry.propagate").inject(carrier.setdefault(_OPENTELEMETRY, {}))
+            # while this is set, a mounted application begins no scopes and no transaction of its own
+            applied = getattr(sys.modules.get(_SENTRY_ASGI), "_asgi_middleware_applied", None)
+            self._applied = applied if isinstance(applied, ContextVar) and applied.get(False) else None
+        if api := sys.modules.get("opentelemetry.trace"):
+            if (span := api.get_current_span()).get_span_context().is_valid:
+                self._span = span
+                import_module("opentelemetry.propagate").inject(carrier.setdefault(_OPENTELEMETRY, {}))
+            if self._span is not None or self.telemetry:
+                self._context = import_module("opentelemetry.context").get_current()
         if carrier:
             self.forwarding["trace"] = carrier
 
-    def needs_route(self, scope: Scope) -> bool:
+    def needs_route(self) -> bool:
         """Return whether anything records the request's name."""
-        return "trace" in self.forwarding or "fastapi.telemetry" in scope
+        return "trace" in self.forwarding or bool(self.telemetry)
 
     def name(self, scope: Scope, route: str) -> None:
         """Name the request by its route. The router would do that, but it runs only on the owner."""
@@ -57,7 +68,7 @@ class Trace:
         if is_server and "http.route" not in (self._span.attributes or ()):
             self._span.update_name(_name_span(scope, route))
             self._span.set_attribute("http.route", route)
-        telemetry: Any = scope.get("fastapi.telemetry")
+        telemetry: Any = scope.get(TELEMETRY)
         if hasattr(telemetry, "route"):
             telemetry.route = route  # the label of FastAPI's own metrics
 
@@ -68,7 +79,9 @@ class Trace:
             if self._sentry is not None:
                 stack.enter_context(self._sentry.scope.use_isolation_scope(self._scopes[0]))
                 stack.enter_context(self._sentry.scope.use_scope(self._scopes[1]))
-            if self._span is not None:
+                if self._applied is not None:
+                    stack.callback(self._applied.reset, self._applied.set(True))
+            if self._context is not None:
                 context = import_module("opentelemetry.context")
                 stack.callback(context.detach, context.attach(self._context))
             yield
@@ -92,45 +105,50 @@ class Trace:
         for variable, value in self._variables.items():
             variable.set(value)
 
-    def record(self, error: Exception) -> None:
-        """Report an exception that has come too late to pass the layers of its own request."""
-        with self.resume():
-            if self._sentry is not None:
-                self._sentry.capture_exception(error)
-            if self._span is not None and not _is_recorded(error):  # that span has ended
-                with _find_tracer().start_as_current_span("exception after the response") as span:
-                    _record(span, error)
+    def record(self, host: Host, error: Exception, scope: Scope) -> None:
+        """Report an exception that is too late for the layers of its request. The trace must be resumed."""
+        if self._sentry is not None:
+            self._sentry.capture_exception(error)
+        if not host.log_exception(error, scope) and self._span is not None and not _is_recorded(error):
+            # the request's span has ended
+            with host.find_tracer().start_as_current_span("exception after the response") as span:
+                _record(host, span, error, scope)
 
 
-def continue_trace(app: Application, forwarding: Scope) -> Application:
+def continue_trace(host: Host, app: Application, forwarding: Scope) -> Application:
     """Return an application that runs a forwarded request in a span and in scopes of its own."""
     carrier = forwarding.get("trace", {})
     if _OPENTELEMETRY in carrier and "opentelemetry.trace" in sys.modules:
-        app = _in_span(app, carrier[_OPENTELEMETRY], forwarding.get("route"))
+        app = _in_span(host, app, carrier[_OPENTELEMETRY], forwarding.get("route"))
+    else:
+        app = partial(host.observe, app)
     if find_sentry() is not None:
         app = _in_scopes(app, carrier.get(_SENTRY, {}))
     return app
 
 
-def _in_span(app: Application, headers: dict[str, str], route: str | None) -> Application:
+def _in_span(host: Host, app: Application, headers: dict[str, str], route: str | None) -> Application:
     async def run(scope: Scope, receive: Receive, send: Send) -> None:
+        async def record(scope: Scope, receive: Receive, send: Send) -> None:
+            try:
+                await app(scope, receive, send)
+            except Exception as error:
+                if not _is_recorded(error):
+                    _record(host, span, error, scope)
+                raise
+
         context = import_module("opentelemetry.context")
         token = context.attach(import_module("opentelemetry.propagate").extract(headers))
         try:
             # not a second server span, which would count the request twice
             attributes = {"url.path": scope["path"]} | ({"http.route": route} if route else {})
-            with _find_tracer().start_as_current_span(
+            with host.find_tracer().start_as_current_span(
                 _name_span(scope, route),
                 attributes=attributes,
                 record_exception=False,
                 set_status_on_exception=False,
             ) as span:
-                try:
-                    await app(scope, receive, send)
-                except Exception as error:
-                    if not _is_recorded(error):
-                        _record(span, error)
-                    raise
+                await host.observe(record, scope, receive, send)
         finally:
             context.detach(token)
 
@@ -141,19 +159,25 @@ def _in_scopes(app: Application, headers: dict[str, str]) -> Application:
     async def run(scope: Scope, receive: Receive, send: Send) -> None:
         async def restore(scope: Scope, receive: Receive, send: Send) -> None:
             scope["headers"] = original
+            if headers and (span := _find_sentry_span(find_sentry())) is not None:
+                if hasattr(span, "op"):  # a transaction of Sentry 2
+                    span.op = _OPERATION
+                else:
+                    span.set_attribute("sentry.op", _OPERATION)
             await app(scope, receive, send)
 
         # Sentry reads the parent from the headers, but the application must see those of the client
         original, added = scope["headers"], {key.encode(): text.encode() for key, text in headers.items()}
         scope["headers"] = [*(one for one in original if one[0] not in added), *added.items()]
-        middleware = import_module("sentry_sdk.integrations.asgi").SentryAsgiMiddleware
+        middleware = import_module(_SENTRY_ASGI).SentryAsgiMiddleware
         await middleware(restore, mechanism_type="rapid")(scope, receive, send)
 
     return run
 
 
-def _find_tracer() -> Any:
-    return sys.modules["opentelemetry.trace"].get_tracer("rapid")
+def _find_sentry_span(sentry: Any) -> Any:
+    # Sentry 2 keeps the spans of trace_lifecycle="stream" apart
+    return sentry.get_current_span() or getattr(sentry.get_current_scope(), "streamed_span", None)
 
 
 def _is_recorded(error: Exception) -> bool:
@@ -162,8 +186,9 @@ def _is_recorded(error: Exception) -> bool:
     return "opentelemetry.instrumentation.fastapi" in modules
 
 
-def _record(span: Any, error: Exception) -> None:
-    span.record_exception(error)
+def _record(host: Host, span: Any, error: Exception, scope: Scope) -> None:
+    if not host.log_exception(error, scope):
+        span.record_exception(error)
     span.set_status(sys.modules["opentelemetry.trace"].StatusCode.ERROR, f"{type(error).__name__}: {error}")
 
 
