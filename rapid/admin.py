@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import threading
 from collections import Counter
 from concurrent.futures import Future
 from contextlib import suppress
@@ -15,6 +14,8 @@ from rapid.agent.address import ADMIN, admin_endpoint, is_loopback, is_token
 from rapid.agent.control import MemberControl
 from rapid.agent.recorder import Recorder
 from rapid.cluster import Cluster
+from rapid.concurrency.futures import create_future
+from rapid.concurrency.threads import Thread, run_loop, start_thread
 from rapid.errors import MissingExtraError, SettingsError, StateError
 from rapid.overlay.member import Endpoint
 from rapid.parsing import trim
@@ -121,8 +122,8 @@ class AdminServer:
     def __init__(self, cluster: Cluster, listen: Endpoint, token: str | None) -> None:
         self._cluster, self._listen = cluster, listen
         self._access = AdminAccess(loopback=is_loopback(listen.host), token=token, needs_token=True)
-        self._stop: Future[None] = Future()
-        self._thread: threading.Thread | None = None
+        self._stop: Future[None] = create_future()
+        self._thread: Thread | None = None
 
     def __enter__(self) -> str:
         try:
@@ -139,10 +140,7 @@ class AdminServer:
             with suppress(StateError):
                 host = self._cluster.endpoint.host
         self._cluster._feed.admin_url = url = f"http://{Endpoint(host, listening.getsockname()[1])}/"
-        self._thread = threading.Thread(
-            target=lambda: asyncio.run(self._serve(listening)), name="rapid admin", daemon=True
-        )
-        self._thread.start()
+        self._thread = start_thread(lambda: run_loop(self._serve(listening)), "rapid admin")
         return url
 
     def __exit__(self, *exception: object) -> None:

@@ -17,10 +17,11 @@ from __future__ import annotations
 
 import os
 import sys
-import threading
 from functools import cache
-from time import monotonic, sleep
 
+from rapid.concurrency.originals import monotonic, sleep
+from rapid.concurrency.threads import start_thread
+from rapid.concurrency.waiting import Event
 from rapid.errors import StateError
 from rapid.log import log
 
@@ -76,12 +77,10 @@ def require_threads() -> None:
         return
     # a pool of 4 to 16 workers, its lifeguard, the timer, the poller of grpc.aio, and one to spare
     needed = min(max(os.cpu_count() or 1, 4), 16) + 4
-    release, started = threading.Event(), []
+    release, started = Event(), []
     try:
         for _ in range(needed):
-            thread = threading.Thread(target=release.wait, name="rapid trial", daemon=True)
-            thread.start()
-            started.append(thread)
+            started.append(start_thread(release.wait, "rapid trial"))
     except RuntimeError as error:
         raise StateError(
             f"gRPC needs {needed} threads, but this process can start only {len(started)} more; raise its"

@@ -9,10 +9,13 @@ from __future__ import annotations
 import atexit
 import os
 import sys
-import threading
 from collections.abc import Callable
-from concurrent.futures import Future, wait
-from queue import Empty, SimpleQueue
+from concurrent.futures import Future
+
+from rapid.concurrency.futures import uncancellable_future
+from rapid.concurrency.originals import RLock
+from rapid.concurrency.threads import Thread, start_application_thread
+from rapid.concurrency.waiting import Queue, wait_for_all
 
 LIMIT = 1000
 """Records that wait for the thread; further records are dropped and counted."""
@@ -40,9 +43,9 @@ class LogThread:
 
     def _reset(self) -> None:
         """Start with an empty queue and no thread, as a forked child must."""
-        self._lock = threading.RLock()  # a signal handler or a finalizer may log while it is held
-        self._queue: SimpleQueue[Emit | Future[None]] = SimpleQueue()
-        self._thread: threading.Thread | None = None
+        self._lock = RLock()  # a signal handler or a finalizer may log while it is held
+        self._queue: Queue[Emit | Future[None]] = Queue()
+        self._thread: Thread | None = None
         self._dropped = 0
 
     @property
@@ -52,7 +55,7 @@ class LogThread:
     def submit(self, emit: Emit) -> None:
         """Emit a record on the thread, or drop it."""
         with self._lock:
-            if self._queue.qsize() >= self._limit or not self._start():
+            if len(self._queue) >= self._limit or not self._start():
                 self._dropped += 1
             else:
                 self._queue.put(emit)
@@ -73,12 +76,11 @@ class LogThread:
 
     def flush(self, timeout: float = FLUSH_TIMEOUT) -> bool:
         """Wait until all queued records are emitted, and return whether that happened in time."""
-        return bool(wait([self.flushed()], timeout).done)
+        return wait_for_all([self.flushed()], timeout)
 
     def flushed(self) -> Future[None]:
         """Return a future that is done when all queued records are emitted."""
-        flushed: Future[None] = Future()
-        flushed.set_running_or_notify_cancel()  # a waiter that gives up must not cancel it
+        flushed: Future[None] = uncancellable_future()
         with self._lock:
             if self._thread is None:
                 flushed.set_result(None)
@@ -91,12 +93,10 @@ class LogThread:
         if self._thread is None:
             if sys.is_finalizing():
                 return False  # the start of a thread would never return
-            thread = threading.Thread(target=self._run, name="rapid log", daemon=True)
             try:
-                thread.start()
+                self._thread = start_application_thread(self._run, "rapid log", inherits=False)
             except RuntimeError:
                 return False
-            self._thread = thread
             if not self._at_exit:
                 # registered late, so that it runs before the handlers' own clean-up
                 self._at_exit = True
@@ -107,16 +107,16 @@ class LogThread:
         while True:
             try:
                 item = self._queue.get(timeout=IDLE)
-            except Empty:
+            except TimeoutError:
                 with self._lock:
-                    if self._queue.empty():
+                    if not self._queue:
                         self._thread = None
                         return
                 continue
             if isinstance(item, Future):
                 item.set_result(None)
             # only after a success and with room, or the report would be dropped in turn
-            elif self.call(item) and self._dropped and self._queue.qsize() < self._limit:
+            elif self.call(item) and self._dropped and len(self._queue) < self._limit:
                 with self._lock:
                     dropped, self._dropped = self._dropped, 0
                 self._report_dropped(dropped)

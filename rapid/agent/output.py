@@ -14,6 +14,7 @@ from typing import Self
 
 from rapid.agent.printable import printable
 from rapid.agent.reports import Report, now
+from rapid.concurrency.threads import Thread, start_thread
 
 LIMIT = 1 << 20
 """The maximum size of the buffer in bytes. Further lines are dropped and counted."""
@@ -65,7 +66,7 @@ class LineWriter:
         """The error of the last attempt to write, or None when it succeeded."""
         self._changed = threading.Condition()
         self._closing = False
-        self._thread: threading.Thread | None = None
+        self._thread: Thread | None = None
 
     def write(self, line: str) -> None:
         """Write a line without blocking. A line break is added. Thread-safe."""
@@ -94,10 +95,8 @@ class LineWriter:
     def _start_thread(self) -> bool:
         """Start the writing thread if needed. Returns False when the system lacks the resources now."""
         if self._thread is None:
-            thread = threading.Thread(target=self._run, name=self._name, daemon=True)
             with suppress(RuntimeError):
-                thread.start()
-                self._thread = thread
+                self._thread = start_thread(self._run, self._name)
         return self._thread is not None
 
     def _append(self, data: bytes) -> None:

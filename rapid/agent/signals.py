@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import threading
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from types import FrameType
+
+from rapid.concurrency.threads import start_timer
 
 AT_ONCE = 2.0
 """Seconds until the process ends after a second signal."""
@@ -74,9 +75,7 @@ def _forward_signal(
 
 def end_soon() -> None:
     """End the process after ``AT_ONCE`` seconds with status 0, even if something still runs."""
-    timer = threading.Timer(AT_ONCE, os._exit, (0,))
-    timer.daemon = True
-    timer.start()
+    start_timer(AT_ONCE, lambda: os._exit(0))
 
 
 def outlast_other_processes() -> None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Self, cast
 
 from rapid.blocking.member import Cluster, unwrap
 from rapid.concurrency.no_loop import require_no_loop
+from rapid.concurrency.waiting import wait_for_result
 from rapid.durations import Duration
 
 if TYPE_CHECKING:
@@ -29,12 +30,12 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
     def __enter__(self) -> Self:
         require_no_loop()
         with self._service.entering() as started:
-            started.result()
+            wait_for_result(started)
         return self
 
     def __exit__(self, *exception: object) -> None:
         if self._service.services.is_mine:  # a forked child has nothing to end
-            self._service.retire().result()
+            wait_for_result(self._service.retire())
 
     def hold(
         self, name: str, *, timeout: Duration | None = None, limit: int = 1

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import threading
-import time
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from os import PathLike
@@ -16,6 +14,9 @@ from rapid import cluster
 from rapid.arguments import require_bool
 from rapid.callables import checked_plain, require_function
 from rapid.concurrency.no_loop import require_no_loop
+from rapid.concurrency.originals import monotonic
+from rapid.concurrency.threads import start_application_thread
+from rapid.concurrency.waiting import Event
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.log import log
@@ -334,7 +335,7 @@ class Cluster:
                 log.error("a subscription has ended", reason=str(error))
 
         try:
-            threading.Thread(target=follow, name="rapid subscriber", daemon=True).start()
+            start_application_thread(follow, "rapid subscriber")
         except RuntimeError as error:
             changes.close()
             raise StateError(f"a subscriber's thread cannot be started: {error}") from error
@@ -373,18 +374,17 @@ class Changes(Reader):
         # the feed's lock may have been held by another thread when the process was forked
         self._cluster._services.require_same_process()
         require_no_loop()
-        until = None if self._timeout is None else time.monotonic() + self._timeout
+        until = None if self._timeout is None else monotonic() + self._timeout
         while True:
             with self._feed.lock:
                 if (item := take()) is not None:
                     return item
                 if self.ended:
                     raise StopIteration
-                woken = threading.Event()
+                woken = Event()
                 self.call_when_woken(woken.set)
             try:
-                left = None if until is None else min(threading.TIMEOUT_MAX, until - time.monotonic())
-                if not woken.wait(None if left is None else max(0.0, left)):
+                if not woken.wait(None if until is None else until - monotonic()):
                     raise WaitTimeout(
                         f"timed out after {self._timeout} s waiting for {what}; you can continue to iterate"
                     )

@@ -6,10 +6,10 @@ from collections.abc import Callable, Collection
 from contextlib import closing
 from difflib import get_close_matches
 from logging import WARNING
-from time import monotonic
 
 from sqlglot import exp
 
+from rapid.concurrency.originals import monotonic
 from rapid.declarative.connections import Connection, adapt
 from rapid.declarative.database import PREFIX
 from rapid.declarative.errors import DataError, PolicyError

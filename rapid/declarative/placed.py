@@ -6,9 +6,9 @@ import asyncio
 import sqlite3
 from collections.abc import Mapping, Sequence
 from logging import WARNING
-from time import monotonic
 from typing import Generic, cast
 
+from rapid.concurrency.originals import monotonic
 from rapid.declarative.connections import adapt, connect, is_url, require_location
 from rapid.declarative.database import Database
 from rapid.declarative.sqlite import SQLite, open_file

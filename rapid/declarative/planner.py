@@ -12,11 +12,11 @@ from contextlib import suppress
 from dataclasses import replace
 from logging import ERROR, WARNING
 from math import inf
-from time import monotonic
 from typing import TYPE_CHECKING
 
 from xxhash import xxh3_64_hexdigest
 
+from rapid.concurrency.originals import monotonic
 from rapid.declarative.placed import WARN_AFTER
 from rapid.declarative.published import Progress, Published, decode_error, encode_error, encode_plan
 from rapid.errors import RapidError, StateError, WaitTimeout

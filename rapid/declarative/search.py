@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from time import monotonic
 
+from rapid.concurrency.originals import monotonic
 from rapid.declarative import greedy
 from rapid.declarative.ceiling import ceiling
 from rapid.declarative.choices import Sample, values_of, write_values

@@ -10,13 +10,13 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
-from queue import Empty, SimpleQueue
-from threading import TIMEOUT_MAX, Thread
-from time import monotonic
 from typing import Any
 
 import ortools  # noqa: F401 - a missing extra is reported on import, not by the solver process
 
+from rapid.concurrency.originals import monotonic
+from rapid.concurrency.threads import start_thread
+from rapid.concurrency.waiting import Queue
 from rapid.declarative import worker
 from rapid.declarative.program import TRUE, Linear, Program
 from rapid.errors import StateError
@@ -52,7 +52,7 @@ class _Process:
 
     def __init__(self) -> None:
         self._is_ready = False
-        self._answers: SimpleQueue[Any] = SimpleQueue()
+        self._answers: Queue[Any] = Queue()
         try:
             # a session of its own keeps the terminal's Ctrl-C from it
             self._process = subprocess.Popen(
@@ -88,8 +88,7 @@ class _Process:
 
     def send(self, request: object) -> None:
         """Send a request and collect its answers on a thread, since pipes have no timeouts."""
-        self._thread = Thread(target=self._exchange, args=(request,), name="rapid-solver", daemon=True)
-        self._thread.start()
+        self._thread = start_thread(lambda: self._exchange(request), "rapid-solver")
 
     def _exchange(self, request: object) -> None:
         requests, answers = self._process.stdin, self._process.stdout
@@ -105,10 +104,7 @@ class _Process:
 
     def receive(self, until: float) -> Any:
         """Return the next answer. Raises :class:`TimeoutError`, or :class:`EOFError` if the process ended."""
-        try:
-            answer = self._answers.get(timeout=min(max(until - monotonic(), 0), TIMEOUT_MAX))
-        except Empty:
-            raise TimeoutError from None
+        answer = self._answers.get(until - monotonic())
         if answer is None:
             raise EOFError
         return answer

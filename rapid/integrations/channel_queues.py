@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
+from rapid.concurrency.originals import RLock
 from rapid.runtime.services.clock import clock
 
 GAP = b""
@@ -52,7 +52,7 @@ class Queues:
         self._dropped = dropped
         self._channels: dict[str, _Channel] = {}
         self._groups: dict[str, dict[str, _Channel]] = {}
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._swept = clock()
 
     def put(self, name: str, message: bytes) -> bool:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import itertools
-import threading
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import ClassVar
 from weakref import WeakSet
 
 from rapid import __version__
+from rapid.concurrency.originals import Lock
 from rapid.counters import COUNTERS
 from rapid.deprecated import counters as deprecated
 from rapid.errors import MissingExtraError
@@ -118,7 +118,7 @@ class _Instruments:
     """
 
     _all: ClassVar[WeakSet[_Instruments]] = WeakSet()
-    _lock = threading.Lock()
+    _lock = Lock()
 
     @classmethod
     def of(cls, provider: MeterProvider | None) -> _Instruments:

@@ -7,7 +7,6 @@ import atexit
 import inspect
 import logging
 import os
-import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
@@ -19,6 +18,8 @@ import rapid
 from rapid import blocking, discovery
 from rapid.arguments import require_bool
 from rapid.blocking.member import unwrap
+from rapid.concurrency.threads import create_loop, start_thread
+from rapid.concurrency.waiting import wait_for_result
 from rapid.errors import SettingsError
 from rapid.integrations import AnyCluster
 from rapid.integrations.topic_member import Outcome, TopicMember
@@ -152,9 +153,8 @@ class Topic:
         if os.getpid() in self._by_process and os.getpid() in _loops:
             member, relay = self._here()
             with suppress(TimeoutError):
-                asyncio.run_coroutine_threadsafe((relay or member).close(), _find_loop()).result(
-                    _EXIT_TIMEOUT
-                )
+                closed = asyncio.run_coroutine_threadsafe((relay or member).close(), _find_loop())
+                wait_for_result(closed, _EXIT_TIMEOUT)
 
     async def _report(self, outcome: Outcome) -> None:
         self.count("messages_unconfirmed")
@@ -176,9 +176,9 @@ class Topic:
 def _find_loop() -> asyncio.AbstractEventLoop:
     """Return the adapters' loop of this process, and start its thread at the first use."""
     if (pid := os.getpid()) not in _loops:
-        loop = asyncio.new_event_loop()
+        loop = create_loop()
         if _loops.setdefault(pid, loop) is loop:
-            threading.Thread(target=loop.run_forever, name="rapid adapters", daemon=True).start()
+            start_thread(loop.run_forever, "rapid adapters")
         else:
             loop.close()
     return _loops[pid]

@@ -13,6 +13,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from rapid.concurrency.mailbox import Mailbox
+from rapid.concurrency.originals import RLock
 from rapid.errors import LeaseLost, NotExecuted, Overloaded, RapidError, StateError, WaitTimeout, WireError
 from rapid.locking.wire import BUSY, PARK, Listed, Poll, Report, Stamp, Verdict
 from rapid.log import log
@@ -118,7 +119,7 @@ class Claims:
     def __init__(self, services: Services, loop: asyncio.AbstractEventLoop) -> None:
         self._services, self._client, self._clock = services, services.lease, services.environment.clock
         self._library = Mailbox(loop)
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._number = services.environment.random.getrandbits(48)  # unlike an earlier block's
         self._tenure = Tenure(None)
         self._view: View | None = None

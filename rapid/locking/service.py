@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
@@ -14,6 +13,7 @@ from typing import TYPE_CHECKING
 from rapid.arguments import require_whole
 from rapid.concurrency.futures import uncancellable_future
 from rapid.concurrency.no_loop import require_no_loop
+from rapid.concurrency.waiting import Event
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError
 from rapid.locking.claims import Claim, Claims, HeldLock
@@ -91,11 +91,11 @@ class Service(LockBlock):
     ) -> Iterator[HeldLock | None]:
         """Hold a lock for a ``with`` on a thread. With ``optional``, give None for a lock that is held."""
         require_no_loop()
-        changed = threading.Event()
+        changed = Event()
         claim = self.claim(name, timeout, limit, changed.set)
         try:
             self.claims.add(claim)
-            changed.wait(min(claim.timeout, threading.TIMEOUT_MAX))
+            changed.wait(claim.timeout)
             with self.claims.use(claim, optional=optional) as held:
                 yield held
         finally:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import threading
+from rapid.concurrency.originals import Lock
 
 OVERHEAD = 128
 """Bytes that a queued message counts beyond its payload, so that empty messages are bounded too."""
@@ -24,7 +24,7 @@ class Backlog:
         self._limit = limit
         self._size = 0
         self._payloads: dict[int, bytes] = {}
-        self._lock = threading.Lock()
+        self._lock = Lock()
 
     def append(self, payload: bytes) -> None:
         with self._lock:

@@ -7,12 +7,12 @@ on the library's thread.
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Container
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from rapid.concurrency.originals import Lock
 from rapid.errors import CallError, StateError
 from rapid.messaging.backlog import Backlog
 from rapid.messaging.batch import ALARMS, FINAL, Batch
@@ -56,7 +56,7 @@ class Ledger:
         self._services = services
         self._accounts: dict[str, Account] = {}
         self._is_leaving = False
-        self._lock = threading.Lock()
+        self._lock = Lock()
         services.call(lambda: services.calls.serve(LEDGER_SERVICE, self._answer))
         services.before_leave(self._send_farewell)
 

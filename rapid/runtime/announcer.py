@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING
 
 from rapid.concurrency.futures import uncancellable_future
+from rapid.concurrency.originals import Lock
 from rapid.errors import MetadataError, StateError
 from rapid.overlay.member import LEVEL_0_3, LEVEL_KEY, METADATA_LIMIT, PACKED_OFFERS
 from rapid.protocol.lease.offers import EXCLUSIVE_KINDS, IDLE, OFFERS, Offer, encode_offers, pack_offers
@@ -43,7 +43,7 @@ class Announcer:
     def __init__(self, member: RunningMember, is_closed: Callable[[], bool], *, idle: bool) -> None:
         self._member = member
         self._is_closed = is_closed
-        self._lock = threading.Lock()
+        self._lock = Lock()
         self._offers: dict[object, Offer] = {}
         self._expiring: dict[object, None] = {}
         """The keys of the active offers whose blocks have ended."""

@@ -6,7 +6,6 @@ docs/ownership.md has the rules, under "With a directory".
 from __future__ import annotations
 
 import os
-import threading
 from contextlib import suppress
 from math import ceil, inf
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from xxhash import xxh64_hexdigest
 
+from rapid.concurrency.originals import Lock
 from rapid.log import log
 from rapid.runtime.directory import Registration, find_machine
 from rapid.runtime.presence import Presence
@@ -39,7 +39,7 @@ class DirectoryProofs:
         self._lasting_mark = f"{xxh64_hexdigest(cluster_name.encode())}.unproven"
         # the clock in the name of a brief mark starts anew with the machine
         self._brief_mark = f"{xxh64_hexdigest(f'{find_machine()} {cluster_name}'.encode())}.until-"
-        self._lock = threading.Lock()
+        self._lock = Lock()
         self._cluster_id = ""
         self._is_shown = self._is_outlived = self._is_marked = False
 

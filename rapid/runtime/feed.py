@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 import weakref
 from collections import deque
 from collections.abc import Callable
@@ -15,6 +14,7 @@ from math import inf
 from typing import Self, TypeVar
 
 from rapid.concurrency.futures import uncancellable_future
+from rapid.concurrency.originals import RLock
 from rapid.errors import StateError
 from rapid.log import log
 from rapid.overlay.member import Endpoint
@@ -50,7 +50,7 @@ class Feed:
 
     def __init__(self, buffer: int = BUFFER) -> None:
         # a signal handler or the garbage collector may end a reader while its thread holds the lock
-        self.lock: threading.RLock = threading.RLock()
+        self.lock: RLock = RLock()
         self.buffer = buffer
         self.view: View | None = None
         self.published: int = 0

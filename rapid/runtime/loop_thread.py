@@ -6,11 +6,14 @@ import asyncio
 import atexit
 import os
 import sys
-import threading
 from collections.abc import Callable
+from functools import partial
 from importlib import import_module
 from typing import Any
 
+from rapid.concurrency import green
+from rapid.concurrency.originals import Lock
+from rapid.concurrency.threads import Thread, create_loop, start_thread
 from rapid.errors import StateError
 from rapid.log import log
 from rapid.runtime.foreign_logs import relayed
@@ -40,8 +43,8 @@ def _create_loop() -> asyncio.AbstractEventLoop:
     if sys.platform == "linux":
         from rapid.runtime.gil.loop import GilLoop
 
-        return GilLoop()
-    return asyncio.new_event_loop()
+        return create_loop(GilLoop)
+    return create_loop()
 
 
 class LoopThread:
@@ -52,9 +55,9 @@ class LoopThread:
     """
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = Lock()
         self._users: list[Lost] = []
-        self._thread: threading.Thread | None = None
+        self._thread: Thread | None = None
         self._pid = os.getpid()
         self._stopped = False
         """Whether the current run of the loop was stopped on purpose."""
@@ -74,13 +77,11 @@ class LoopThread:
         """
         with self._lock:
             if not self._users:
-                thread = threading.Thread(target=self._run, args=(self._thread,), name="rapid", daemon=True)
                 try:
-                    thread.start()
+                    self._thread = start_thread(partial(self._run, self._thread), "rapid")
                 except RuntimeError as error:
                     why = f"the library's thread cannot be started: {error}; the process has too many threads"
                     raise StateError(why) from error
-                self._thread = thread
             self._users.append(lost)
         return self._loop
 
@@ -92,7 +93,7 @@ class LoopThread:
                 if not self._users:
                     asyncio.run_coroutine_threadsafe(self._finish(), self._loop)
 
-    def _run(self, previous: threading.Thread | None) -> None:
+    def _run(self, previous: Thread | None) -> None:
         try:
             if previous is not None:
                 previous.join()
@@ -144,21 +145,6 @@ class LoopThread:
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._loop))
 
 
-def _require_threads() -> None:
-    """Raise :class:`StateError` when threads are replaced by green ones: the first wait would never end."""
-    gevent, eventlet = (sys.modules.get(name) for name in ("gevent.monkey", "eventlet.patcher"))
-    if gevent is not None and gevent.is_module_patched("threading"):
-        patch = "gevent.monkey.patch_all"
-    elif eventlet is not None and eventlet.is_monkey_patched("thread"):
-        patch = "eventlet.monkey_patch"
-    else:
-        return
-    raise StateError(
-        f"{patch}() has replaced the threads of this process, and the library needs a real thread: call"
-        f" {patch}(thread=False), or run `rapid agent` as a separate process"
-    )
-
-
 _loop_thread: tuple[int, LoopThread] | None = None
 
 
@@ -171,11 +157,10 @@ def loop_thread() -> LoopThread:
     """Return the loop thread of this process, and create it when there is none.
 
     Raises :class:`StateError` in a forked child of a process that had one, because gRPC's threads are missing
-    there and gRPC would crash. Raises it as well when gevent or eventlet has replaced the threads of this
-    process.
+    there and gRPC would crash. Raises it as well when eventlet has replaced the threads of this process.
     """
     global _loop_thread
-    _require_threads()
+    green.require_supported()
     if _loop_thread is None:
         _loop_thread = os.getpid(), LoopThread()
     made_by, found = _loop_thread

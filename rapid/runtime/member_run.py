@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections import Counter
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
@@ -13,6 +12,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from rapid.concurrency.futures import fail, resolve, uncancellable_future
+from rapid.concurrency.originals import Lock
 from rapid.detection.failure_detector import WindowedDetector
 from rapid.errors import JoinError, MetadataError, QuorumError, StateError, StateFileError
 from rapid.overlay.member import (
@@ -135,7 +135,7 @@ class MemberRun:
         self.lease.explain_lapse = self._watchdog.explain_lapse
         self.lease.guard_renewals = self._driver.stalls.guard_renewals
         self._calls: Calls | None = None
-        self._calls_lock = threading.Lock()
+        self._calls_lock = Lock()
         self._relays = False
         self._checker: SelfChecker | None = None
         self.farewells = Farewells(self.call)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-import threading
 from collections.abc import Callable, Coroutine
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, cast
 
+from rapid.concurrency.originals import RLock
 from rapid.errors import StateError
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ class MemberServices:
         self._pid = os.getpid()
         self._run: MemberRun | None = None
         self._shared: dict[object, Any] = {}
-        self._sharing = threading.RLock()  # a factory may need another shared object
+        self._sharing = RLock()  # a factory may need another shared object
 
     def attach(self, run: MemberRun) -> None:
         """Take the run of the member. Features get its parts themselves, so that no call pays for a layer."""

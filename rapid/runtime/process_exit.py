@@ -7,9 +7,10 @@ import atexit
 import os
 import sys
 import warnings
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from typing import Protocol
 
+from rapid.concurrency.waiting import wait_for_all
 from rapid.log import flush
 from rapid.runtime import sigterm
 
@@ -55,7 +56,7 @@ def retire_all() -> None:
     sigterm.await_end()
     members = list(_members)
     _members.clear()
-    wait(
+    wait_for_all(
         [member.retire() for member in members],
         timeout=max((member.exit_timeout for member in members), default=0.0) + MARGIN,
     )

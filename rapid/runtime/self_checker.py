@@ -177,7 +177,9 @@ class SelfChecker:
             return function()
         call.is_on_thread = True
         try:
-            return await on_daemon_thread(partial(copy_context().run, _call_plain, function))
+            return await on_daemon_thread(
+                partial(copy_context().run, _call_plain, function), of_application=True
+            )
         finally:
             call.is_on_thread = False
 

@@ -16,14 +16,16 @@ import logging
 import os
 import signal
 import threading
-import time
 from collections.abc import Callable
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from contextlib import suppress
 from importlib import import_module
 from types import FrameType, SimpleNamespace
 from typing import Any, NoReturn, Protocol
 
+from rapid.concurrency.originals import RLock, sleep
+from rapid.concurrency.threads import start_thread, start_timer
+from rapid.concurrency.waiting import Event, wait_for_all
 from rapid.log import flush, log
 
 SIGTERM = signal.SIGTERM
@@ -59,9 +61,8 @@ class _Watch:
     def __init__(self) -> None:
         self.reader, self.writer = os.pipe()
         os.set_blocking(self.writer, False)
-        self.thread = threading.Thread(target=self._wait, name="rapid sigterm", daemon=True)
         try:
-            self.thread.start()
+            self.thread = start_thread(self._wait, "rapid sigterm")
         except RuntimeError:
             self.close_pipe()
             raise
@@ -99,7 +100,7 @@ class _Watch:
 
 _members: dict[Leaver, None] = {}
 _watch: _Watch | None = None
-_lock = threading.RLock()
+_lock = RLock()
 _is_ending = _was_asked = _has_warned = False
 _fork = threading.local()
 
@@ -207,12 +208,12 @@ def _halt(number: int, frame: FrameType | None) -> None:
     with suppress(OSError):
         os.write(watch.writer, b"!")
     while (member := next(iter(_members.copy()), None)) is not None:
-        answered = threading.Event()
+        answered = Event()
         member.call(answered.set)
         # the signal may have interrupted this thread while it held a lock that the library needs
         if not answered.wait(PING_TIMEOUT):
             return
-        time.sleep(PING_INTERVAL)
+        sleep(PING_INTERVAL)
     watch.thread.join()
     _end()
 
@@ -224,10 +225,8 @@ def _leave_and_end() -> NoReturn:
         members = list(_members.copy())
         timeout = max((member.departure_timeout for member in members), default=0.0)
         # the process must end even if this thread gets stuck
-        limit = threading.Timer(timeout + MARGIN, os._exit, [STATUS])
-        limit.daemon = True
-        limit.start()
-        wait([member.depart() for member in members], timeout)
+        start_timer(timeout + MARGIN, lambda: os._exit(STATUS))
+        wait_for_all([member.depart() for member in members], timeout)
         flush()
     finally:
         _end()
@@ -273,7 +272,7 @@ def _after_fork() -> None:
 
 def _reset_in_child() -> None:
     global _watch, _lock, _is_ending
-    watch, _watch, _lock, _is_ending = _watch, None, threading.RLock(), False
+    watch, _watch, _lock, _is_ending = _watch, None, RLock(), False
     _members.clear()
     if watch is not None:
         watch.disarm()

@@ -9,10 +9,10 @@ from collections.abc import Callable
 from contextvars import Context
 from math import inf
 from operator import attrgetter
-from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
 from rapid.concurrency.mailbox import find_running_loop
+from rapid.concurrency.originals import monotonic
 from rapid.log import log
 from rapid.runtime import causes
 

@@ -4,7 +4,6 @@ import asyncio
 import logging
 import socket
 import sys
-import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
@@ -15,6 +14,7 @@ from torch.distributed import PrefixStore, TCPStore
 from torch.distributed.elastic import rendezvous as api
 
 import rapid
+from rapid.concurrency.threads import call_on_thread, create_loop, start_thread
 from rapid.torchrun.options import Options
 from rapid.torchrun.rounds import ClosedError, Group, Rounds, logger
 
@@ -41,8 +41,8 @@ class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent w
             logger.warning("the secret in the environment is ignored: tls_ca takes precedence")
         if len(options.seeds) < 3:
             logger.warning("with fewer than 3 endpoints, their failure keeps new nodes from joining this job")
-        self._options, self._loop = options, asyncio.new_event_loop()
-        threading.Thread(target=self._loop.run_forever, name="rapid torchrun", daemon=True).start()
+        self._options, self._loop = options, create_loop()
+        start_thread(self._loop.run_forever, "rapid torchrun")
         self._rounds = self._run(_bind(options, given.local_addr))
         self._store: Any = None
 
@@ -122,16 +122,7 @@ class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent w
 
 def _call_on_thread(call: Callable[[Any], Result], argument: object) -> Future[Result]:
     """Run a call that cannot be interrupted on a thread that the process does not wait for."""
-
-    def run() -> None:
-        try:
-            future.set_result(call(argument))
-        except Exception as error:
-            future.set_exception(error)
-
-    future: Future[Result] = Future()
-    threading.Thread(target=run, daemon=True).start()
-    return future
+    return call_on_thread(lambda: call(argument), "rapid torchrun store")
 
 
 async def _bind(options: Options, local: str | None) -> Rounds:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 import os
-import threading
 import time
 from collections import Counter
 from typing import Any
 
+from rapid.concurrency.originals import Lock
 from rapid.errors import TLSError
 from rapid.grpc_import import grpc
 from rapid.log import log
@@ -39,7 +39,7 @@ class Credentials:
         self.tls = tls
         # only this class changes these counters, with the lock held
         self._stats = stats
-        self._lock = threading.Lock()
+        self._lock = Lock()
         self._host: str | None = None
         self._fingerprints = fingerprint_files(tls)
         self._refused = self._fingerprints

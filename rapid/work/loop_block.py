@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable, Coroutine
-from concurrent.futures import FIRST_COMPLETED, Future, wait
+from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
+from rapid.concurrency.futures import create_future
+from rapid.concurrency.threads import run_loop, start_thread
+from rapid.concurrency.waiting import Event, wait_for_all, wait_for_result
 from rapid.errors import NotExecuted, OutcomeUnknown, StateError
 from rapid.log import log
 from rapid.work.origin import create_call_context
@@ -22,8 +24,10 @@ class LoopBlock:
         self._end: tuple[asyncio.AbstractEventLoop, asyncio.Event] | None = None
         """The block's loop, and the event that ends the block."""
         self._began = False
-        self._entered: Future[None] = Future()
-        self._ended: Future[None] = Future()
+        self._entered: Future[None] = create_future()
+        self._ended: Future[None] = create_future()
+        self._callers: set[Event] = set()
+        self._ended.add_done_callback(self._wake_callers)
 
     def enter(self) -> None:
         """Enter the block; propagate its errors.
@@ -36,11 +40,11 @@ class LoopBlock:
         self._began = True
         try:
             try:
-                threading.Thread(target=self._run, name="rapid block", daemon=True).start()
+                start_thread(self._run, "rapid block", inherits=True)
             except RuntimeError as error:
                 self._ended.cancel()
                 raise StateError(f"the thread of this context cannot be started: {error}") from error
-            self._entered.result()
+            wait_for_result(self._entered)
         except BaseException:  # a signal handler may raise anything, at any moment
             self._entered.add_done_callback(lambda _: self._stop())
             raise
@@ -48,6 +52,7 @@ class LoopBlock:
     def exit(self) -> BaseException | None:
         """Leave the block, wait until it has ended, and return what it has raised. That was logged."""
         self._stop()
+        wait_for_all([self._ended])
         return self._ended.exception()
 
     def call(self, call: Callable[[], Coroutine[Any, Any, bytes]]) -> bytes:
@@ -60,14 +65,22 @@ class LoopBlock:
         except RuntimeError:
             coroutine.close()
             raise NotExecuted("the context has ended") from None
+        woken = Event()
         try:
-            futures: list[Future[Any]] = [response, self._ended]
-            wait(futures, return_when=FIRST_COMPLETED)
+            self._callers.add(woken)
+            response.add_done_callback(lambda _: woken.set())
+            if not self._ended.done():
+                woken.wait()
             if not response.done() or response.cancelled():
                 raise OutcomeUnknown("the context has ended before the response arrived")
             return response.result()
         finally:
+            self._callers.discard(woken)
             response.cancel()  # after Ctrl-C
+
+    def _wake_callers(self, _: object) -> None:
+        for woken in self._callers.copy():
+            woken.set()
 
     def _stop(self) -> None:
         if self._end is not None and not self._ended.done():
@@ -81,7 +94,7 @@ class LoopBlock:
 
     def _run(self) -> None:
         try:
-            asyncio.run(self._stay_in_block())
+            run_loop(self._stay_in_block())
         except BaseException as error:
             if not self._entered.done():
                 self._entered.set_exception(error)

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import threading
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import copy_context
+from functools import partial
 from typing import Any
 
 from rapid.arguments import require_callable
 from rapid.callables import read_signature
+from rapid.concurrency.threads import start_application_thread
+from rapid.concurrency.waiting import Event
 from rapid.errors import LeaseLost, SettingsError
 from rapid.runtime.services.lease import Lease, current
 
 
-class Stop(threading.Event):
+class Stop(Event):
     """Is set when a function has to end, and from the instant at which its lease ends.
 
     Once set, it stays so. A process that was stopped learns of the end of a lease by the clock, before
@@ -89,7 +91,7 @@ class OnThread:
 
         # the arguments before the token name the item
         name = " ".join(["rapid work", *map(str, arguments[:-1] if self._stops else ())])
-        threading.Thread(target=copy_context().run, args=(work,), name=name, daemon=True).start()
+        start_application_thread(partial(copy_context().run, work), name)
         try:
             await asyncio.wait([ended])
         except asyncio.CancelledError:

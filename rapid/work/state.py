@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import threading
 from collections import deque
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from math import inf
 from typing import TYPE_CHECKING, Generic
 
+from rapid.concurrency.originals import RLock
 from rapid.overlay.member import Member
 from rapid.runtime.services.lease_rules import Loss, Ownership
 from rapid.views.hashing import Key
@@ -82,7 +82,7 @@ class BlockState(Generic[Key]):
         """Fires after each view and each renewal."""
         self.ready = Wakeup()
         """Fires after each view, and when a term takes calls."""
-        self.lock = threading.RLock()
+        self.lock = RLock()
         """Guards the ownership, which gets renewals on the library's thread and is read on any thread."""
         self.ownership: Ownership[Key] = Ownership(services.settings.lease, self.client.inherited)
         self._holder = holder

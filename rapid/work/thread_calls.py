@@ -7,11 +7,11 @@ and closing a SQLite connection that a thread uses crashes Python.
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
+from rapid.concurrency.originals import Lock
 from rapid.views.token import FencingToken
 
 POLL = 0.02
@@ -22,7 +22,7 @@ class ThreadCalls:
     """The running calls of one block."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = Lock()
         self._running = 0
         self._token: FencingToken | None = None
         self._closed = False

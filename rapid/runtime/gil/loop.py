@@ -2,28 +2,26 @@
 
 from __future__ import annotations
 
-import asyncio
 import socket
-import sys
 from collections.abc import Callable
 from typing import Any
 
+from rapid.concurrency.loop import CallOnThread, Loop
 from rapid.concurrency.mailbox import find_running_loop
 from rapid.log import log
 from rapid.runtime.gil.selector import GilSelector
 
 
-class GilLoop(asyncio.SelectorEventLoop):
+class GilLoop(Loop):
     """An event loop with a :class:`GilSelector`."""
 
-    def __init__(self) -> None:
+    def __init__(self, call_on_thread: CallOnThread) -> None:
         self.gil = GilSelector()
-        super().__init__(self.gil)
+        super().__init__(call_on_thread, self.gil)
         if (own := getattr(self, "_ssock", None)) is not None:
             self.gil.signals.add(own)
         else:
             log.warning("a busy interpreter may delay the member longer", reason="asyncio has no _ssock")
-        _lend_child_watcher()
 
     def add_reader(self, fd: Any, callback: Callable[..., object], *args: Any) -> None:  # type: ignore[override]  # its arguments are not checked
         if isinstance(fd, socket.socket):  # gRPC reads one byte there for each completed operation
@@ -41,12 +39,3 @@ class GilLoop(asyncio.SelectorEventLoop):
             super().run_forever()
         finally:
             self.gil.stop()
-
-
-def _lend_child_watcher() -> None:
-    """Let seed providers and health checks start subprocesses under uvloop's policy, which watches none."""
-    if sys.version_info < (3, 14):
-        policy = asyncio.get_event_loop_policy()
-        if type(policy).get_child_watcher is asyncio.AbstractEventLoopPolicy.get_child_watcher:
-            watcher = asyncio.ThreadedChildWatcher()
-            vars(policy).setdefault("get_child_watcher", lambda: watcher)

@@ -11,8 +11,9 @@ import threading
 from collections import deque
 from contextlib import suppress
 from math import inf
-from time import monotonic
 from typing import NamedTuple
+
+from rapid.concurrency.originals import monotonic
 
 with suppress(ImportError):  # Windows, where no meter is made
     import resource

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import os
-import selectors
 import socket
 import sys
-import time
 from functools import cache
 from math import inf
-from time import monotonic
 from types import ModuleType
 from weakref import WeakSet
 
+from rapid.concurrency.originals import monotonic, selectors, sleep
 from rapid.log import log
 from rapid.runtime.gil.meter import STALL, STRAY_WAKEUPS, Meter
 from rapid.runtime.gil.patience import Patience
@@ -133,7 +131,7 @@ class GilSelector(selectors.DefaultSelector):
         for _ in range(ATTEMPTS):
             if monotonic() < self._due + OVERDUE:
                 return
-            time.sleep(STEP_ASIDE)
+            sleep(STEP_ASIDE)
 
     def _starve(self, now: float) -> None:
         if not self.is_starved:

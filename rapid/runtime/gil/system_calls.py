@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import ctypes
 import os
-import select
 import socket
 from collections.abc import Mapping
 from selectors import EVENT_READ, EVENT_WRITE, SelectorKey
 from typing import Any
+
+from rapid.concurrency.originals import select
 
 _libc = ctypes.PyDLL(None, use_errno=True)
 _poll, _recv, _prctl = _libc.ppoll, _libc.recv, _libc.prctl
@@ -63,7 +64,7 @@ class _GilKeepingSocket(socket.socket):
 
 def keep_gil_in_reads(file: object) -> None:
     """Let a plain socket keep the GIL in reads that cannot block. Anything else stays as it is."""
-    if type(file) is socket.socket:
+    if type(file) is _GilKeepingSocket.__base__:  # `socket.socket` may have been patched since
         file.__class__ = _GilKeepingSocket
 
 

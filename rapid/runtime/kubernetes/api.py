@@ -6,7 +6,6 @@ import logging
 import os
 import re
 import ssl
-import threading
 import weakref
 from contextlib import suppress
 from contextvars import ContextVar
@@ -16,7 +15,6 @@ from http import HTTPStatus
 from itertools import islice
 from math import inf
 from pathlib import Path
-from time import sleep
 from typing import Any, NamedTuple
 
 import httpx2
@@ -24,6 +22,7 @@ from lightkube import ApiError, Client, ConfigError, KubeConfig
 from lightkube.operators import not_in
 from lightkube.resources.core_v1 import Pod
 
+from rapid.concurrency.originals import Lock, sleep
 from rapid.overlay.member import Endpoint
 from rapid.protocol.recovery.siblings import Sibling
 from rapid.protocol.recovery.witness import Details
@@ -169,12 +168,12 @@ class _Reader:
         self._namespace, self._account = namespace, account
         self._session: _Session | None = None
         self._renew_at = self._paused_until = -inf
-        self._process, self._lock = os.getpid(), threading.Lock()
+        self._process, self._lock = os.getpid(), Lock()
 
     def read(self, selector: str | None, timeout: float, limit: int | None = None) -> _Pods:
         """Return the unfinished pods that match a selector, or the first ``limit`` of them."""
         if self._process != os.getpid():  # the connection and the lock belong to the parent
-            self._process, self._lock, self._session = os.getpid(), threading.Lock(), None
+            self._process, self._lock, self._session = os.getpid(), Lock(), None
         _is_looking_up.set(True)
         if not (lock := self._lock).acquire(timeout=timeout / 2):
             raise TimeoutError("the API server of Kubernetes has not answered the last request yet")

@@ -14,6 +14,8 @@ from functools import partial
 from random import Random, SystemRandom
 from typing import TYPE_CHECKING, Protocol
 
+from rapid.concurrency import originals
+
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
@@ -31,6 +33,7 @@ class LibraryLoop(Protocol):
 
 
 def _of_this_system() -> Callable[[], float]:
+    time = originals.time
     # on Linux CLOCK_MONOTONIC stands still during a suspension, on macOS time.monotonic() does
     number = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
     return time.monotonic if number is None else partial(time.clock_gettime, number)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from math import inf
 from typing import TYPE_CHECKING, Protocol
 
+from rapid.concurrency.originals import Lock
 from rapid.overlay.age import OwnAge
 from rapid.protocol.lease.durations import Durations
 from rapid.protocol.lease.offers import Offer
@@ -82,7 +82,7 @@ class LeaseClient:
         """Returns the likely reason why the lease was not renewed, with the remedy."""
         self.guard_renewals: Callable[[LeaseClient], None] = lambda client: None
         """Keeps the calling event loop from starving the library's thread until the lease ends."""
-        self._lock = threading.Lock()
+        self._lock = Lock()
         self._member = member
         self._feed = feed
         self._announcer = Announcer(member, lambda: feed.closed, idle=idle)

@@ -44,6 +44,7 @@ _THREADS = {
 }
 """The cause of a thread and the remedy, by a module among its callers. The first match counts."""
 _AUDITED = {
+    "rapid.start_thread": ("a thread", "Thread.start()"),
     "_thread.start_new_thread": ("a thread", "Thread.start()"),
     "_thread.start_joinable_thread": ("a thread", "Thread.start()"),
     "socket.connect": ("a socket", "socket.connect()"),

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import threading
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from rapid.concurrency.mailbox import Mailbox
+from rapid.concurrency.originals import Lock
 from rapid.deprecated.wire import ABSENT_IN_0_2
 from rapid.errors import CallError, NotExecuted, OutcomeUnknown, Overloaded, ServiceAbsent, WireError
 from rapid.grpc_import import grpc
@@ -98,7 +98,7 @@ class Link:
         self.last_used = self._loop.time()
         self._budgets: dict[bytes, Budget] = {}
         """For each service with calls in flight."""
-        self._lock = threading.Lock()
+        self._lock = Lock()
         """Guards the calls in flight and their budgets, for the local link."""
 
     def submit(self, call: Call) -> None:

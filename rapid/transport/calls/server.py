@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import threading
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from rapid.concurrency.mailbox import Mailbox
+from rapid.concurrency.originals import Lock
 from rapid.errors import EndpointError, IdentityError, WireError
 from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
@@ -52,7 +52,7 @@ class CallServer:
         self.is_member = is_member
         self.services: dict[bytes, Service] = {}
         self.streams: dict[CallerStream, None] = {}
-        self._counting = threading.Lock()
+        self._counting = Lock()
 
     def count(self, what: str) -> None:
         """Increment a counter that local calls share. Thread-safe."""

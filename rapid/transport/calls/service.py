@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context
@@ -11,6 +10,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from rapid.concurrency.mailbox import Mailbox
+from rapid.concurrency.originals import Lock
 from rapid.errors import NotExecuted, OutcomeUnknown, Overloaded
 from rapid.log import log
 from rapid.overlay.member import Endpoint
@@ -93,7 +93,7 @@ class Service:
     ) -> None:
         self.name = name
         self.budget = Budget(RECEIVER_CALLS_LIMIT, RECEIVER_BYTES_LIMIT)
-        self._lock = threading.Lock()
+        self._lock = Lock()
         """Guards the budget and ``_sent``: local calls come from any thread."""
         self.stopped = False
         self._handler = handler

@@ -1,0 +1,145 @@
+"""All that the library knows of gevent and eventlet.
+
+Both run many *greenlets* on one thread, under a scheduler, the *hub*. A greenlet must wait through its hub,
+or it stops all others. Its sockets work only on the thread of that hub.
+"""
+
+from __future__ import annotations
+
+import socket
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from importlib import import_module
+from typing import Any
+
+from rapid.concurrency.originals import RLock, get_ident
+from rapid.errors import StateError
+
+OLDEST_GEVENT = (24, 2)
+"""The oldest release that was tried with patched threads."""
+
+Waiter = tuple[Callable[[float | None], object], Callable[[], None]]
+"""A function that sleeps for at most so many seconds, and one with which any thread ends that sleep."""
+
+_own_threads: set[int] = set()
+_home: Any = None
+"""The hub of the application's greenlets."""
+
+
+def _is_patched_by_gevent(*modules: str) -> bool:
+    ask = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    return ask is not None and any(map(ask, modules))
+
+
+def _is_patched_by_eventlet(*modules: str) -> bool:
+    ask = getattr(sys.modules.get("eventlet.patcher"), "is_monkey_patched", None)
+    return ask is not None and any(map(ask, modules))
+
+
+def uses_gevent() -> bool:
+    """Return whether gevent has patched the process."""
+    return _is_patched_by_gevent("socket", "select", "time", "queue", "_thread")
+
+
+def has_green_threads() -> bool:
+    """Return whether a ``threading.Thread`` is a greenlet of gevent."""
+    return _is_patched_by_gevent("_thread")
+
+
+def require_supported() -> None:
+    """Raise :class:`StateError` if the process's locks do not work between real threads."""
+    version = getattr(sys.modules.get("gevent"), "version_info", ())
+    if _is_patched_by_gevent("threading") and version < OLDEST_GEVENT:
+        patch, other = "gevent.monkey.patch_all", "upgrade gevent"
+    elif _is_patched_by_eventlet("thread"):
+        patch, other = "eventlet.monkey_patch", "use gevent"
+    else:
+        return
+    raise StateError(
+        f"{patch}() has replaced the threads of this process, and the library needs a real thread: call"
+        f" {patch}(thread=False), {other}, or run `rapid agent` as a separate process"
+    )
+
+
+@contextmanager
+def own_thread() -> Iterator[None]:
+    """Mark the calling thread as the library's, and free the hub that a patched function creates on it."""
+    _own_threads.add(get_ident())
+    try:
+        yield
+    finally:
+        _own_threads.discard(get_ident())
+        if uses_gevent() and (hub := import_module("gevent.hub")._get_hub()) is not None:
+            hub.destroy()
+
+
+def spawn(function: Callable[[], object]) -> None:
+    """Run a function in a greenlet beside those of the application. Thread-safe; it never switches."""
+    global _home
+    gevent = sys.modules["gevent"]
+    if get_ident() not in _own_threads and (_home is None or not _home.main_hub or _home.loop is None):
+        _home = gevent.get_hub()
+    if _home is None or _home.loop is None:
+        raise RuntimeError("gevent's hub is unknown; monkey-patch before the first member starts")
+    _home.loop.run_callback_threadsafe(gevent.spawn, function)
+
+
+def find_waiter() -> AbstractContextManager[Waiter] | None:
+    """Return a waiter that lets other greenlets run, or None if the caller must block its thread.
+
+    A hub cannot wait through itself, and it is the caller in most signal handlers.
+    """
+    if get_ident() in _own_threads:
+        return None
+    if uses_gevent():
+        gevent = sys.modules["gevent"]
+        return None if gevent.getcurrent() is gevent.get_hub() else _wait_in_gevent()
+    if _is_patched_by_eventlet("socket"):
+        hub = import_module("eventlet.hubs").get_hub()
+        return None if sys.modules["eventlet"].getcurrent() is hub.greenlet else _wait_in_eventlet()
+    return None
+
+
+@contextmanager
+def _wait_in_gevent() -> Iterator[Waiter]:
+    woken, loop = import_module("gevent.event").Event(), sys.modules["gevent"].get_hub().loop
+    with loop.async_() as watcher:
+        watcher.start(woken.set)
+        with _revocable(watcher.send) as wake:
+            yield woken.wait, wake
+
+
+@contextmanager
+def _wait_in_eventlet() -> Iterator[Waiter]:
+    reader, writer = socket.socketpair()
+    writer.setblocking(False)
+
+    def sleep(seconds: float | None) -> None:
+        with suppress(_ElapsedError):
+            hubs = import_module("eventlet.hubs")
+            hubs.trampoline(reader, read=True, timeout=seconds, timeout_exc=_ElapsedError)
+
+    with reader, writer, _revocable(lambda: writer.send(b"!")) as wake:
+        yield sleep, wake
+
+
+class _ElapsedError(Exception):
+    """Ends a sleep. A ``TimeoutError`` could be the application's."""
+
+
+@contextmanager
+def _revocable(function: Callable[[], object]) -> Iterator[Callable[[], None]]:
+    """Yield a function that makes the call at most once, and never after the block."""
+    lock, pending = RLock(), [function]
+
+    def call() -> None:
+        with lock:
+            if pending:
+                pending.pop()()
+
+    try:
+        yield call
+    finally:
+        with lock:
+            pending.clear()

@@ -1,0 +1,46 @@
+"""The system's clock, selector and locks, whatever the application has patched, and whenever.
+
+freezegun, gevent and eventlet replace attributes of the standard modules. The library uses private copies of
+those modules, which are not in ``sys.modules``, so it needs to know neither the patches nor their order.
+"""
+
+from __future__ import annotations
+
+import builtins
+from importlib import import_module
+from importlib.util import module_from_spec
+from types import ModuleType
+from typing import TYPE_CHECKING, Any
+
+__all__ = ["Lock", "RLock", "get_ident", "monotonic", "select", "selectors", "sleep", "thread", "time"]
+
+
+def _load_copy(name: str, **imports: ModuleType) -> ModuleType:
+    """Load a standard module anew. Its own imports prefer the given modules."""
+
+    def find(wanted: str, *arguments: Any) -> ModuleType:
+        return imports.get(wanted) or __import__(wanted, *arguments)
+
+    spec = import_module(name).__spec__
+    assert spec is not None
+    assert spec.loader is not None
+    module = module_from_spec(spec)
+    if imports:
+        vars(module)["__builtins__"] = {**vars(builtins), "__import__": find}
+    spec.loader.exec_module(module)
+    return module
+
+
+if TYPE_CHECKING:
+    import _thread as thread
+    import select
+    import selectors
+    import time
+    from threading import Lock, RLock
+else:
+    thread, time, select = _load_copy("_thread"), _load_copy("time"), _load_copy("select")
+    selectors = _load_copy("selectors", select=select)
+    # these block all greenlets of a thread, so never wait for anything while holding one
+    Lock, RLock = thread.allocate_lock, thread.RLock
+
+monotonic, sleep, get_ident = time.monotonic, time.sleep, thread.get_ident
