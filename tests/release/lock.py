@@ -13,6 +13,7 @@ from tests.compat.tool import ROOT, WHEELS, uv
 
 LOCK = "requirements.lock"
 PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
+OTHER_SYSTEMS = ("x86_64-pc-windows-msvc", "aarch64-apple-darwin")
 HEADING = """\
 # The versions that the Makefile installs, on every system and Python. The package itself allows others.
 # `make lock` updates this file after a change of pyproject.toml; OPTIONS=--upgrade takes the newest versions.
@@ -66,8 +67,11 @@ def write(*, upgrade):
     if others := [line for line in draft.read_text().splitlines() if not PIN.fullmatch(line)]:
         raise SystemExit(f"the lock may only name published versions, but would have: {others}")
     # `make test` must need no compiler
+    development = (*wanted, "--group=dev", "--constraint", str(draft), *WHEELS)
     for python in PYTHONS:
-        resolve(*wanted, "--group=dev", "--constraint", str(draft), "--python-version", python, *WHEELS)
+        resolve(*development, "--python-version", python)
+    for system in OTHER_SYSTEMS:
+        resolve(*development, "--python-version", "3.12", "--python-platform", system)
     (ROOT / LOCK).write_text(HEADING.format(digest=digest(ROOT)) + draft.read_text(), encoding="utf-8")
 
 
