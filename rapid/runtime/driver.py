@@ -36,6 +36,7 @@ from rapid.runtime.core import Core
 from rapid.runtime.inbox import Inbox, Received
 from rapid.runtime.options import Options
 from rapid.runtime.own_host import Listener
+from rapid.runtime.own_ports import bind_port
 from rapid.runtime.seeds import Directory, Discovery, lookup_timeout
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.environment import Environment, environment
@@ -296,7 +297,7 @@ class Driver:
         transport.is_joiner, transport.patience = self._is_joiner, self._patience
         transport.busy_peers.runs = self._peer_runs
         try:
-            me = await transport.bind(listen)
+            me = await bind_port(transport, listen)
             if self._discovery is not None:
                 self._discovery.listener = await Listener.locate(me)
             if advertise == AUTO:
