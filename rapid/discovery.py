@@ -21,7 +21,7 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from rapid.arguments import require_whole
+from rapid.arguments import require_bool, require_whole
 from rapid.callables import as_async, require_function
 from rapid.durations import Duration, to_seconds
 from rapid.errors import EndpointError, SettingsError
@@ -128,6 +128,7 @@ def kubernetes(
     *,
     namespace: str | None = None,
     service_account: str | os.PathLike[str] = "/var/run/secrets/kubernetes.io/serviceaccount",
+    search_namespace: bool = True,
 ) -> SeedProvider:
     """Provide the pods with these labels from the API of Kubernetes. Needs the extra ``kubernetes``.
 
@@ -138,8 +139,7 @@ def kubernetes(
     :class:`rapid.JoinError` contain the Role to apply.
 
     The selector must match the pods of all releases, or each release founds a cluster of its own. A member
-    warns of a label such as ``version``. With :func:`witness`, a cluster also begins no exclusive work while
-    it finds another one of the same name in the namespace.
+    warns of a label such as ``version``.
 
     Args:
         selector: The labels, or a selector as for ``kubectl get pods -l``, such as ``"app=shop"``.
@@ -147,6 +147,8 @@ def kubernetes(
             several members in each pod.
         namespace: By default that of this pod.
         service_account: The directory with the files ``token``, ``ca.crt`` and ``namespace``.
+        search_namespace: With :func:`witness`, begin or resume no exclusive work while other pods of the
+            namespace run a cluster of the same name. Pass False in separate services that share a name.
 
     Raises:
         SettingsError: lightkube is not installed, or an argument is not valid.
@@ -171,7 +173,9 @@ def kubernetes(
         raise SettingsError("namespace", f"{namespace!r}: expected lower-case letters, digits and hyphens")
     if not isinstance(service_account, str | os.PathLike):
         raise SettingsError("service_account", f"{service_account!r} is not a path; give a directory")
-    return CurrentProvider(PodLister(selector.strip(), port, namespace, Path(service_account)))
+    require_bool("search_namespace", search_namespace)
+    lister = PodLister(selector.strip(), port, namespace, Path(service_account), searches=search_namespace)
+    return CurrentProvider(lister)
 
 
 def command(

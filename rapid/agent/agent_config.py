@@ -46,6 +46,7 @@ class AgentConfig:
     seed_kubernetes: str | None = None
     witness: bool = False
     witness_wait: float | None = None
+    search_namespace: bool = True
     metadata: Mapping[str, str] = field(default_factory=dict)
     votes: bool = True
     settings: Mapping[str, str | float] = field(default_factory=dict)
@@ -178,7 +179,7 @@ class AgentConfig:
         if self.seed_kubernetes:
             if not (shared := _endpoint("listen", self.listen or "").port):
                 raise SettingsError("listen", "seed_kubernetes needs the port that all pods share, not 0")
-            return kubernetes(self.seed_kubernetes, shared)
+            return kubernetes(self.seed_kubernetes, shared, search_namespace=self.search_namespace)
         if self.seed_command:
             # cloud tools print hosts without ports, and members usually share one port
             port = _endpoint("listen", self.listen or "").port

@@ -105,6 +105,12 @@ def _configure_member(parser: argparse.ArgumentParser) -> None:
         help="how long a voter must be missing from that list before the others continue (default: 14)",
     )
     option(
+        "--search-namespace",
+        action=argparse.BooleanOptionalAction,
+        help="with --seed-kubernetes and --witness, hold back exclusive work while other pods run a cluster"
+        " of the same name (default: on)",
+    )
+    option(
         "--self-check",
         metavar="URL",
         help="mark this member as sick while a GET of this URL returns no 2xx status; it then still"

@@ -109,6 +109,8 @@ class ProbeAck:
     passed: bool | None = None
     leaseless: bool = False
     """Whether the subject needs a lease, and has had none for the duration of one."""
+    has_claim: bool | None = None
+    """Whether the subject is cleared, or can resume without a census. None if it does not say."""
 
 
 @dataclass(slots=True)

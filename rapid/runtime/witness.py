@@ -43,6 +43,8 @@ class Platform(ABC):
 
     risk: str | None = None
     """Why the list may omit the replicas of another release."""
+    searches: bool = True
+    """Whether to call :meth:`find_siblings`."""
 
     @abstractmethod
     async def __call__(self) -> list[Endpoint]:
@@ -111,7 +113,7 @@ class WitnessedDiscovery(Discovery):
         self._wait = wait
         self._interval = min(wait / LOOKUPS, inf if self._platform is None else LONGEST_PAUSE)
         self._details = NO_DETAILS
-        self._search = None if self._platform is None else SiblingSearch(-inf, ())
+        self._search = SiblingSearch(-inf, ()) if self._platform and self._platform.searches else None
         self._searching: asyncio.Task[None] | None = None
         self._search_error: str | None = None
         self._me: Endpoint
@@ -140,7 +142,7 @@ class WitnessedDiscovery(Discovery):
         super().close()
 
     async def _keep_asking(self, on_list: OnList, has_joined: Callable[[], bool]) -> NoReturn:
-        me, started_at = self._me, clock()
+        me, started_at, resumed_at = self._me, clock(), -inf
         found: list[Endpoint] = []
         while True:
             # each failure restarts the wait of a census, but an outage must not multiply the requests
@@ -153,6 +155,8 @@ class WitnessedDiscovery(Discovery):
                 found = await self._look_up(me)
             self._problem = None
             if me in found:
+                if self._listed and clock() >= self._lapses_at:
+                    resumed_at = asked_at
                 self._listed, self._lapses_at = found, asked_at + at_most(VALIDITY * self._wait)
             elif found:
                 some = ", ".join(map(str, found[:NAMED])) + ", ..." * (len(found) > NAMED)
@@ -166,6 +170,8 @@ class WitnessedDiscovery(Discovery):
                 pause = (asked_at - started_at) / 10
             elif asked_at < self._lapses_at:  # an outage may end in the last moment
                 pause = (self._lapses_at - asked_at) / 2
+            if is_blocked and self._search is not None:  # the search after a lapse takes a few rounds
+                pause = min(pause, (asked_at - resumed_at) / 4)
             await asyncio.sleep(asked_at + min(max(pause, SHORTEST_PAUSE), self._interval) - clock())
 
     def _choose_timeout(self) -> float:
@@ -180,7 +186,7 @@ class WitnessedDiscovery(Discovery):
 
     def _begin_search(self) -> None:
         """Search for siblings beside the look-ups, which a large namespace must not delay."""
-        if self._platform is not None and (self._searching is None or self._searching.done()):
+        if self._platform and self._platform.searches and (self._searching is None or self._searching.done()):
             self._searching = asyncio.get_running_loop().create_task(self._search_once(self._platform))
 
     async def _search_once(self, platform: Platform) -> None:

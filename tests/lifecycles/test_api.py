@@ -9,6 +9,7 @@ import rapid
 from rapid import discovery
 from rapid.protocol.recovery.siblings import Sibling, Siblings
 from rapid.protocol.recovery.witness import Details, Witness
+from rapid.runtime.witness import find_platform
 from rapid.testing import VirtualNetwork, virtual
 
 from .platforms import Api
@@ -24,14 +25,21 @@ class Service(Api):
         self.others = []
         """Addresses in the namespace that belong to no release."""
         self.is_down = False
+        self.is_one_deployment = self.searches = True
+
+    def create_witness(self, look_up, pod):
+        witness = super().create_witness(look_up, pod)
+        find_platform(witness).searches = self.searches
+        return witness
 
     async def answer(self, pod):
         self.look_ups += 1
         if self.is_down:
             await asyncio.sleep(self.hang)
             raise OSError("the API server answers 503")
+        listed = await super().answer(pod)
         foreign = {one.address for one in self._runs if self.releases.get(one) != self.releases.get(pod)}
-        return [one for one in await super().answer(pod) if one not in foreign] + self.strangers
+        return [one for one in listed if one not in foreign] + self.strangers
 
     def read_details(self, pod):
         return super().read_details(pod)._replace(crashed=self.crashed)
@@ -39,7 +47,9 @@ class Service(Api):
     def find_siblings(self, pod):
         pods = list(self._runs)
         return [Sibling(one, True, False) for one in self.others] + [
-            Sibling(rapid.Endpoint.parse(one.address), pods.index(one) < pods.index(pod), True)
+            Sibling(
+                rapid.Endpoint.parse(one.address), pods.index(one) < pods.index(pod), self.is_one_deployment
+            )
             for one in pods
             if self.releases.get(one) != self.releases.get(pod)
         ]
@@ -106,8 +116,79 @@ async def a_release_that_has_only_lapsed_is_still_waited_for(network):
     await asyncio.sleep(35)
     old.is_cut_off = False
     await asyncio.sleep(10)
-    assert set(service.find_workers().values()) == {old}
+    assert set(service.find_workers().values()) == {old}, "the old release has lost its work"
     assert new.cluster.status.work_blocked
+
+
+async def overtake(network, replicas=1):
+    """Cut a release off with its pods unchanged, until one in another Deployment works."""
+    service = await start(network, replicas)
+    service.is_one_deployment, old = False, list(service.pods)
+    fault = network.isolate(*(pod.address for pod in old))
+    for pod in old:
+        pod.is_cut_off = True
+    new = service.release("2")
+    await service.wait(lambda: list(service.find_workers().values()) == [new] * 3, 40, "no work has begun")
+    fault.end()
+    for pod in old:
+        pod.is_cut_off = False
+    return service, old, new
+
+
+async def an_overtaken_release_waits_for_the_new_one(network):
+    service, old, new = await overtake(network, 2)
+    await asyncio.sleep(35)
+    assert all(new.address in pod.cluster.status.reason for pod in old)
+    await service.fail_for(20)
+    await service.wait(service.is_working, 12, "work has not resumed")
+    assert set(service.find_workers().values()) == {new}
+    service.delete(new)
+    await service.settle(30)
+
+
+async def one_of_two_lapsed_releases_resumes(network):
+    service, (old,), new = await overtake(network)
+    await service.fail_for(20)
+    await asyncio.sleep(35)
+    assert list(service.find_workers().values()) == [old] * 3
+    assert old.address in new.cluster.status.reason
+
+
+async def two_releases_never_wait_for_each_other(network):
+    service, _, new = await overtake(network)
+    await asyncio.sleep(15)
+    new.is_cut_off = True
+    await asyncio.sleep(12)
+    service.set_listed(new, True)  # a changed pod
+    new.is_cut_off = False
+    await service.wait(service.is_working, 35, "work has not resumed")
+
+
+async def a_rollout_without_the_search_frees_a_second_tenant(network):
+    north, south = await start(network, 1), Service(network)
+    south.others = [north.pods[0].cluster.endpoint]
+    first = south.create()
+    await asyncio.sleep(30)
+    assert "search_namespace=False" in first.cluster.status.reason
+    before, owners = first.cluster.view.cluster_id, dict(north.owners)
+    south.searches = False
+    await south.roll_out()
+    await south.settle(30)
+    await south.fail_for(12)
+    await south.settle(8)
+    assert south.pods[0].cluster.view.cluster_id == before
+    assert north.is_whole()
+    assert north.owners == owners
+
+
+async def a_long_wait_does_not_delay_the_search_after_a_lapse(network):
+    service = await start(network, 1, wait=150)
+    service.others = [(await network.add(cluster_name="mail")).endpoint]
+    await service.fail_for(100)
+    look_ups = service.look_ups
+    await network.until(lambda: service.look_ups > look_ups, 11)
+    assert not service.is_working()
+    await service.settle(6)
 
 
 async def the_older_of_two_new_releases_works(network):
@@ -206,11 +287,17 @@ def forget_rivals_at_once(patch):
     patch.setattr(Siblings, "on_search", lambda self, *rest: (self._rivals.clear(), on_search(self, *rest)))
 
 
-def forget_clearances(patch):
-    is_rival = Siblings._is_rival
-    patch.setattr(
-        Siblings, "_is_rival", lambda self, one, ack: is_rival(self, replace(one, is_rival=None), ack)
-    )
+def hide_claims(patch):
+    patch.setattr(Witness, "has_claim", False)
+
+
+def omit_claims(patch):
+    on_ack = Siblings.on_ack
+    patch.setattr(Siblings, "on_ack", lambda self, ack, now: on_ack(self, replace(ack, has_claim=None), now))
+
+
+def resume_without_a_search(patch):
+    patch.setattr(Witness, "_suspend", lambda self: None)
 
 
 def rank_siblings(patch):
@@ -236,13 +323,18 @@ PLANTED = [
     (a_release_with_its_own_selector_waits_for_the_old_one, rank_siblings, "merged"),
     (an_old_release_that_does_not_answer_is_waited_for, ignore_siblings, "both work"),
     (a_lost_release_stops_before_the_next_one_begins, forget_rivals_at_once, "both work"),
-    (a_release_that_has_only_lapsed_is_still_waited_for, forget_clearances, "both work"),
+    (a_release_that_has_only_lapsed_is_still_waited_for, hide_claims, "has lost its work"),
+    (an_overtaken_release_waits_for_the_new_one, resume_without_a_search, "both work"),
+    (one_of_two_lapsed_releases_resumes, resume_without_a_search, "both work"),
+    (two_releases_never_wait_for_each_other, omit_claims, "not resumed"),
     (a_pod_that_was_dropped_during_its_outage_asks_before_it_works, ignore_revisions, "both work"),
     (a_crashed_member_beside_a_sidecar_is_not_waited_for, trust_any_refusal, "a refusal alone"),
 ]
 SCENARIOS = [
     *dict.fromkeys(scenario for scenario, _, _ in PLANTED),
     the_older_of_two_new_releases_works,
+    a_rollout_without_the_search_frees_a_second_tenant,
+    a_long_wait_does_not_delay_the_search_after_a_lapse,
     other_services_delay_nothing_and_never_merge,
     unchanged_pods_resume_at_once_beside_a_silent_one,
     a_crashed_sidecar_ends_no_cluster,

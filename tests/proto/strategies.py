@@ -170,6 +170,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             embargo=embargoes,
             cleared=st.booleans(),
             leaseless=st.booleans(),
+            has_claim=st.none() | st.booleans(),
             passed=st.none() | st.booleans(),
         ),
         JoinRequest: whole(

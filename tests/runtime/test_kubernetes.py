@@ -228,6 +228,22 @@ async def test_the_authorities_of_kubectl_are_accepted_and_no_others(server, mon
         assert await listed(server.provider()) == "10.0.0.1:7400"
 
 
+@pytest.mark.parametrize("signers", [(0, 1, 2, 0), (2, 3, 1)])
+async def test_each_authority_of_a_bundle_is_accepted_although_all_have_one_name(server, signers):
+    key, *keys = (ec.generate_private_key(ec.SECP256R1()) for _ in range(5))
+    bundle = [issue("CN=ca", one, "CN=ca", one, x509.BasicConstraints(True, None)) for one in keys[:3]]
+    (server.account / "ca.crt").write_bytes(b"".join(bundle))
+    names = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    provider = server.provider()
+    for signer in signers:
+        certificate = issue("CN=api", key, "CN=ca", keys[signer], names)
+        (server.account / "server.pem").write_bytes(certificate + private)
+        server.context.load_cert_chain(server.account / "server.pem")
+        with nullcontext() if signer < len(bundle) else pytest.raises(ConnectionError, match="VERIFY"):
+            assert await listed(provider) == "10.0.0.1:7400"
+
+
 async def test_a_witness_chooses_the_timeout(server, monkeypatch):
     timeouts, send = [], httpx2.HTTPTransport.handle_request
 
@@ -284,6 +300,19 @@ async def test_siblings_have_the_same_owner_container_or_image(server, monkeypat
     ]
     terms = {"app in (shop, store)", "version=2"} if page == 3 else set()
     assert {query.get("labelSelector") for _, query in server.requests} == {None, selector, *terms}
+
+
+@pytest.mark.parametrize("container", ["shop", "head"])
+@pytest.mark.parametrize(
+    ("kind", "replicates"), [("StatefulSet", True), ("RayCluster", False), ("Node", False)]
+)
+async def test_the_pods_of_an_operator_are_probed_but_not_waited_for(server, container, kind, replicates):
+    server.pods = [released("10.0.0.1", 2010), released("10.0.0.2", 2009, container, container)]
+    server.selected = {"app=shop": server.pods[:1]}
+    for one in server.pods:
+        one["metadata"]["ownerReferences"][0] |= {"kind": kind, "name": "shop"}
+    (found,) = await find_platform(server.provider()).find_siblings(ME, 60)
+    assert found.has_same_owner is replicates
 
 
 @pytest.mark.parametrize(
@@ -347,7 +376,8 @@ async def test_a_missing_account_and_a_wrong_port_are_named(server):
     ("name", "value"),
     [("selector", it) for it in ("", " ", {}, None, {"a": 1}, ["a=b"])]
     + [("port", it) for it in (0, "70000", "", None, True)]
-    + [("namespace", it) for it in ("", "a/b", 1)],
+    + [("namespace", it) for it in ("", "a/b", 1)]
+    + [("search_namespace", it) for it in ("false", None)],
 )
 def test_a_bad_argument_is_refused(server, name, value):
     with pytest.raises(rapid.SettingsError, match=name):
@@ -374,3 +404,9 @@ def test_an_agent_takes_a_selector_and_a_wait():
     for change, field in [({"witness": False}, "witness_wait"), ({"listen": "127.0.0.1:0"}, "listen")]:
         with pytest.raises(rapid.SettingsError, match=field):
             configured(given | change).cluster()
+
+
+@pytest.mark.parametrize(("given", "searches"), [({}, True), ({"search_namespace": False}, False)])
+def test_an_agent_can_omit_the_search(given, searches):
+    given = {"listen": "127.0.0.1:7400", "seed_kubernetes": "a=b", "witness": True, **given}
+    assert find_platform(configured(given).cluster()._options.seeds).searches is searches

@@ -37,7 +37,9 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
             yield Finding("work_blocked", True, f"{me}: {reason}.", "Read the log there.", [me])
         elif not (report["outranked_by"] and len(facts.clusters) > 1):
             remedy = "Repair its links to the members listed above."
-            if report["witness"] and "witness" in reason:
+            if "another cluster of this name" in reason:
+                remedy = "Delete the other release. If it is a separate service, turn search_namespace off."
+            elif report["witness"] and "witness" in reason:
                 remedy = (
                     "Check that it can ask the platform, and that the platform lists it. Delete listed"
                     " replicas that do not answer, or repair the network to them."

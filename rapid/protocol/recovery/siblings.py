@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from math import inf
 from typing import NamedTuple
@@ -44,16 +44,19 @@ class _Record:
     first_asked: float
     is_rival: bool | None = None
     """None until it answers or refuses a connection."""
+    is_competing: bool = False
+    """Whether its last answer came from another cluster of this service."""
 
 
 class Siblings:
-    """The rule **Sibling**: no census is complete while an unlisted cluster of the same name may work.
+    """The rule **Sibling**: no work begins or resumes while an unlisted cluster of the same name may work.
 
     The probes do not name this cluster, and their answers bypass the ranking, so the two never merge.
     """
 
-    def __init__(self, context: NodeContext, wait: float) -> None:
+    def __init__(self, context: NodeContext, wait: float, has_claim: Callable[[], bool]) -> None:
         self._context = context
+        self._has_claim = has_claim
         self._wait = wait
         self._valid_until = inf
         """When the last search is outdated. A platform that cannot search has no siblings."""
@@ -70,6 +73,10 @@ class Siblings:
                 sibling, 1 + self._context.rng.getrandbits(NUMBER_BITS), now
             )
 
+    def forget_answers(self) -> None:
+        """Require new answers, after the next :meth:`on_search`."""
+        self._records.clear()
+
     def ask(self, now: float) -> None:
         """Probe the siblings. A rival stays one until it answers otherwise, refuses, or is not found."""
         self._rivals = {address: until for address, until in self._rivals.items() if now < until}
@@ -83,8 +90,9 @@ class Siblings:
         """Return whether this answers a probe of a sibling, and handle it if so."""
         if (address := self._asked.get(ack.sequence)) is None:
             return False
-        if (record := self._records.get(address)) is not None:
-            record.is_rival = self._is_rival(record, ack)
+        if (record := self._records.get(address)) is not None and record.number == ack.sequence:
+            record.is_competing = self._is_competing(record.sibling, ack)
+            record.is_rival = record.is_competing and self._goes_first(record, ack)
             if record.is_rival:
                 self._rivals[address] = now + at_least(self._wait)
         return True
@@ -101,23 +109,30 @@ class Siblings:
     def find_rivals(self, now: float) -> list[Endpoint]:
         """Return the addresses at which another cluster of this service works, or may work."""
         # silence proves nothing, because a new release may have another secret or network policy
-        silent = (one.sibling for one in self._records.values() if self._is_silent(one, now))
+        silent = (
+            one.sibling
+            for one in self._records.values()
+            if one.is_rival is None and self._has_had_time(one, now)
+        )
         found = [address for address, until in self._rivals.items() if now < until]
         return found + [one.address for one in silent if one.has_same_owner and one.is_older]
 
     def is_searched(self, now: float) -> bool:
         """Return whether the last search is recent, and each sibling has answered or has had the time to."""
-        unknown = (one for one in self._records.values() if one.is_rival is None)
-        return now < self._valid_until and all(self._is_silent(one, now) for one in unknown)
+        # a competitor may begin to work just after its answer, unless it has heard this member by then
+        unsure = (one for one in self._records.values() if one.is_rival is None or one.is_competing)
+        return now < self._valid_until and all(self._has_had_time(one, now) for one in unsure)
 
-    def _is_rival(self, record: _Record, ack: ProbeAck) -> bool:
+    def _is_competing(self, sibling: Sibling, ack: ProbeAck) -> bool:
         mine, name = self._context.configuration, self._context.outbox.cluster_name
-        sibling = record.sibling
         is_same_service = ack.cluster_name == name and bool(name or sibling.has_same_owner)
-        is_elsewhere = bool(ack.size) and (mine is None or ack.cluster_id != mine.cluster_id)
-        # Of two clusters that both wait, the one with the oldest replica goes first. But one that has worked
-        # may have only lapsed, and resume without a census.
-        return is_same_service and is_elsewhere and bool(ack.cleared or record.is_rival or sibling.is_older)
+        return is_same_service and bool(ack.size) and (mine is None or ack.cluster_id != mine.cluster_id)
 
-    def _is_silent(self, record: _Record, now: float) -> bool:
-        return record.is_rival is None and now > record.first_asked + tolerated_delay(self._context.settings)
+    def _goes_first(self, record: _Record, ack: ProbeAck) -> bool:
+        """Order two competitors by clearance, then by claim, then by age, so that exactly one waits."""
+        # an older version resumes without a search, and does not say whether it can
+        has_claim = bool(record.is_rival) if ack.has_claim is None else ack.has_claim
+        return ack.cleared or (record.sibling.is_older if has_claim == self._has_claim() else has_claim)
+
+    def _has_had_time(self, record: _Record, now: float) -> bool:
+        return now > record.first_asked + tolerated_delay(self._context.settings)

@@ -23,6 +23,7 @@ NAMED = 5
 """The most silent addresses that ``obstacle`` names."""
 SILENCE = 2
 """After how many tolerated delays a cleared member names a listed address that does not answer."""
+SEARCHING = "the witness is still searching for other releases"
 
 
 class Details(NamedTuple):
@@ -60,9 +61,11 @@ class Witness:
     def __init__(self, context: _Context, wait: float) -> None:
         self._context = context
         self._listing = Listing(context.me, wait)
-        self.siblings: Siblings = Siblings(context, wait)
+        self.siblings: Siblings = Siblings(context, wait, lambda: self.has_claim)
         self._is_cleared = False
         """Whether this member has accounted for every process that may hold a lease in another cluster."""
+        self._may_resume = False
+        """Whether only a lapse has ended the clearance, so that a search for siblings can restore it."""
         self._vouched: dict[ClusterId, float] = {}
         """The clusters in which a cleared member has answered, with the time of the question."""
         self._asked_at = -inf
@@ -97,6 +100,11 @@ class Witness:
         return self._is_cleared and self.is_listed(now) and not is_held
 
     @property
+    def has_claim(self) -> bool:
+        """Whether this member is cleared, or can be again without a census."""
+        return self._is_cleared or self._may_resume
+
+    @property
     def has_ended(self) -> bool:
         """Whether the last round has shown that this process' cluster can never agree again."""
         return self._ended is not None and self._ended is self._context.configuration
@@ -111,8 +119,11 @@ class Witness:
         if rivals := ", ".join(map(str, self.siblings.find_rivals(now)[:NAMED])):
             return (
                 f"the witness does not list {rivals}, where another cluster of this name may be working;"
-                " select the pods of all releases, or give each service its own cluster_name"
+                " select the pods of all releases, or if that is a separate service, pass"
+                " search_namespace=False to discovery.kubernetes in both (agent: --no-search-namespace)"
             )
+        if self._may_resume:
+            return SEARCHING
         if not listing.is_informed and listing.was_interrupted:
             return f"a look-up has failed or omitted this member in the last {listing.wait:g} s"
         if not listing.is_informed:
@@ -122,7 +133,7 @@ class Witness:
             )
         if silent := ", ".join(map(str, self._find_unaccounted(now)[:NAMED])):
             return f"the witness has listed replicas that do not answer: {silent}"
-        return None if self.siblings.is_searched(now) else "the witness is still searching for other releases"
+        return None if self.siblings.is_searched(now) else SEARCHING
 
     def find_silent(self, now: float) -> list[Endpoint]:
         """Return the listed addresses outside of a working cluster that would hold up its next census."""
@@ -155,7 +166,9 @@ class Witness:
         was_listed, was_informed, before = bool(listing.addresses), listing.is_informed, set(listing.recent)
         if listing.record(addresses, asked_at, now, details.revision):
             context.stats["witness_lapses"] += was_listed
-            if not listing.is_unchanged:  # otherwise no census can have dropped this member
+            if listing.is_unchanged:
+                self._suspend()
+            else:
                 self.revoke()
             self._answers.clear()
             self._silent_since.clear()
@@ -204,11 +217,11 @@ class Witness:
         assert mine is not None, "it has entered a cluster"
         if before is not None and before.cluster_id != mine.cluster_id:
             self._report_recovery(before)
-        self._is_cleared = self._is_vouched(mine, now)
+        self._is_cleared, self._may_resume = self._is_vouched(mine, now), False
 
     def revoke(self) -> None:
         """End the clearance, because another cluster may have been cleared meanwhile."""
-        self._is_cleared = False
+        self._is_cleared = self._may_resume = False
         self._vouched.clear()
         self._questions.clear()
 
@@ -228,6 +241,13 @@ class Witness:
         if not self._is_cleared and context.configuration is not None:
             self.siblings.ask(now)
         self._seek_clearance(now)
+
+    def _suspend(self) -> None:
+        """Keep only the claim: no census has dropped this member, but a sibling may have begun to work."""
+        had_claim = self.has_claim
+        self.revoke()
+        self._may_resume = had_claim
+        self.siblings.forget_answers()
 
     def _choose_targets(self, now: float) -> list[Endpoint]:
         context, listing, mine = self._context, self._listing, self._context.configuration
@@ -254,9 +274,13 @@ class Witness:
             return
         if self._is_vouched(mine, now):
             self._is_cleared = True
+        elif self.siblings.find_rivals(now):
+            self._may_resume = False
+        elif not self.siblings.is_searched(now):
+            return
+        elif self._may_resume:
+            self._is_cleared = True
         elif self._is_fresh(self._asked_at, now) and not context.quorum_lost and self._is_complete(now):
-            if not self.siblings.is_searched(now) or self.siblings.find_rivals(now):
-                return
             self._is_cleared = True
             context.absence.begin_era()  # another cluster may have come and gone
 

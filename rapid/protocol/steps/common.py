@@ -37,8 +37,9 @@ Handler = Callable[[Parts, Any, Any, Token, float], None]
 
 def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: float) -> None:
     context = parts.context
-    is_cleared = context.witness is not None and context.witness.is_cleared(now)
-    ack = ProbeAck(context.me, context.node_id, probe.sequence, *context.position(), is_cleared)
+    ack = ProbeAck(context.me, context.node_id, probe.sequence, *context.position())
+    if context.witness is not None:
+        ack.cleared, ack.has_claim = context.witness.is_cleared(now), context.witness.has_claim
     ack.leaseless = context.lease.is_lacking(now)
     if (applicant := probe.applicant) is not None and context.options.checks:
         # a stranger must not choose what the application's check connects to

@@ -5,12 +5,10 @@ from __future__ import annotations
 import logging
 import os
 import re
-import ssl
 import weakref
 from contextlib import suppress
 from contextvars import ContextVar
-from datetime import UTC, datetime
-from email.utils import parsedate_to_datetime
+from datetime import datetime
 from http import HTTPStatus
 from itertools import islice
 from math import inf
@@ -26,6 +24,7 @@ from rapid.concurrency.originals import Lock, sleep
 from rapid.overlay.member import Endpoint
 from rapid.protocol.recovery.siblings import Sibling
 from rapid.protocol.recovery.witness import Details
+from rapid.runtime.kubernetes.connection import Connection
 from rapid.runtime.kubernetes.pods import find_pod, list_crashed, list_replicas, read_revision
 from rapid.runtime.kubernetes.releases import explain_risk, list_siblings, split_selector
 from rapid.runtime.services.clock import clock
@@ -64,43 +63,18 @@ _is_looking_up = ContextVar("is_looking_up", default=False)
 logging.getLogger("httpx2").addFilter(lambda line: line.levelno > logging.INFO or not _is_looking_up.get())
 
 
-class _DatedTransport(httpx2.HTTPTransport):
-    """Keeps the server's time, so that all members see a grace period end at once."""
-
-    date: datetime
-    timeout: float
-
-    def handle_request(self, request: httpx2.Request) -> httpx2.Response:
-        request.extensions["timeout"] = httpx2.Timeout(self.timeout, connect=self.timeout / 2).as_dict()
-        response = super().handle_request(request)
-        text = response.headers.get("Date")
-        self.date = parsedate_to_datetime(text) if text else datetime.now(UTC)
-        return response
-
-
-def _create_context(authority: Path) -> ssl.SSLContext:
-    """Return a context that verifies the chain and the name, and accepts the same authorities as kubectl."""
-    context = ssl.create_default_context(cafile=authority)
-    # older clusters lack the key identifiers that Python 3.13 demands, and the file may hold an intermediate
-    context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
-    # the same ciphers, but RSA keys from 1024 bits on
-    context.set_ciphers(":".join([*(one["name"] for one in context.get_ciphers()), "@SECLEVEL=1"]))
-    return context
-
-
 class _Session:
     """One connection with one reading of the credentials."""
 
     def __init__(self, account: Path, namespace: str | None) -> None:
         try:
             config = KubeConfig.from_service_account(account)  # never a kubeconfig: it may name any cluster
-            context = _create_context(account / "ca.crt")
+            self.transport = Connection(account / "ca.crt")
         except (ConfigError, KeyError, OSError) as error:
             raise FileNotFoundError(
                 f"no service account of Kubernetes in {account} ({error!r}); run this process in a pod, "
                 "with automountServiceAccountToken: true"
             ) from error
-        self.transport = _DatedTransport(verify=context)
         self.client = Client(config, trust_env=False, transport=self.transport)
         self.namespace: str = namespace or self.client.namespace.strip()
         self.close = weakref.finalize(self, self.transport.close)
@@ -116,8 +90,10 @@ class _Pods(NamedTuple):
 class PodLister(Platform):
     """A provider for any thread and event loop. Each call is one consistent read, or raises OSError."""
 
-    def __init__(self, selector: str, port: int | str, namespace: str | None, account: Path) -> None:
-        self._selector, self._port = selector, port
+    def __init__(
+        self, selector: str, port: int | str, namespace: str | None, account: Path, *, searches: bool
+    ) -> None:
+        self._selector, self._port, self.searches = selector, port, searches
         self._reader, self._searcher = (_Reader(namespace, account) for _ in range(2))
         self.risk = explain_risk(selector)
 

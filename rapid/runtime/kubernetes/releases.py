@@ -16,6 +16,8 @@ _EQUALITY = re.compile(r"([\w./-]+)\s*(?:==?\s*([\w.-]*)|\s+in\s*\(\s*([\w.-]*)\
 """A term that allows only one value."""
 _RELEASE_KEY = re.compile(r"(.*[-_./])?(version|revision|hash|chart|commit|sha|build|colou?r|slot|track)")
 _RELEASE_VALUE = re.compile(r"(.*[-_.])?(blue|green|canary)")
+_REPLICATORS = ("ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController", "Job", "CloneSet")
+"""The controllers whose pods all have one role. An operator's resource may own pods of any role."""
 
 
 def split_selector(selector: str) -> list[str]:
@@ -39,11 +41,12 @@ def explain_risk(selector: str) -> str | None:
 def list_siblings(pods: Iterable[Pod], own: Pod, port: int | str, now: datetime) -> list[Sibling]:
     """Return the addresses of the pods that have the owner of ``own``, or a container like its member's."""
     owner, marks, found = _find_owner(own), _list_marks(own, port), {}
+    replicates = owner is not None and owner[0] in _REPLICATORS
     for pod in pods:
         has_same_owner = owner is not None and _find_owner(pod) == owner
         if has_same_owner or not marks.isdisjoint(_list_marks(pod, port)):
             for address in list_replicas([pod], port, now):
-                found[address] = Sibling(address, by_age(pod) < by_age(own), has_same_owner)
+                found[address] = Sibling(address, by_age(pod) < by_age(own), has_same_owner and replicates)
     return list(found.values())
 
 

@@ -107,6 +107,74 @@ def test_a_new_sibling_gets_the_time_to_answer():
     assert C not in me.lists(A, B), "a cleared member asks no sibling"
 
 
+def after_a_lapse(*, is_older=False):
+    me = Pod(cluster_name="shop").take_census(A, B)
+    assert me.is_cleared
+    me.now, me.siblings = me.now + 60, [Sibling(C, is_older, False)]
+    assert me.lists(A, B) == {A, B, C}
+    assert not me.is_cleared
+    assert "searching" in me.obstacle
+    return me
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_older", "resumes"),
+    [
+        ({"cleared": True, "has_claim": True}, False, False),
+        ({"has_claim": True}, True, False),
+        ({"has_claim": True}, False, True),
+        ({"has_claim": False}, True, True),
+        ({}, True, True),
+    ],
+)
+def test_after_a_lapse_clearance_goes_first_then_a_claim_and_then_age(answer, is_older, resumes):
+    me = after_a_lapse(is_older=is_older)
+    me.hears_sibling(cluster_name="shop", **answer)
+    assert not me.is_cleared_after(int(FRESH)), "the other cluster has had no time to hear the claim"
+    assert me.is_cleared_after(1) is resumes
+    assert me.witness.has_claim is resumes
+
+
+@pytest.mark.parametrize("has_claim", [False, True])
+def test_a_younger_rival_is_waited_for_only_while_it_has_a_claim(has_claim):
+    me = beside_sibling()
+    me.hears_sibling(cleared=True, has_claim=True)
+    me.hears_sibling(has_claim=has_claim)
+    assert not me.is_cleared_after(int(WAIT))
+    assert me.is_cleared_after(2) is not has_claim
+
+
+def test_an_answer_from_before_a_lapse_does_not_count():
+    me = after_a_lapse()
+    me.hears_sibling(cluster_name="mail")
+    me.now, number = me.now + 60, me.asked[C]
+    me.lists(A, B)
+    me.asked[C] = number
+    me.hears_sibling(cluster_name="mail")
+    assert not me.is_cleared_after(1)
+    me.hears_sibling(cluster_name="mail")
+    assert me.is_cleared_after(1)
+
+
+def test_a_cleared_peer_spares_the_search_after_a_lapse():
+    me = after_a_lapse()
+    me.hears(A, cleared=True)
+    assert me.is_cleared
+
+
+@pytest.mark.parametrize("event", ["move", "outranked"])
+def test_a_claim_ends_like_a_clearance_and_no_lapse_restores_it(event):
+    me = after_a_lapse()
+    me.enter(ELSEWHERE, me.members.values()) if event == "move" else me.witness.revoke()
+    assert me.witness.has_claim is False
+    me.now, me.siblings = me.now + 60, ()
+    assert not me.is_cleared_after(int(WAIT))
+
+
+def test_a_joiner_has_no_claim():
+    assert Pod(0).witness.has_claim is False
+
+
 def test_an_old_search_completes_no_census():
     me = Pod()
     me.lists(A, B)
