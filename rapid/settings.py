@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields, replace
+from functools import cache
 from math import inf
 from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
 from rapid.arguments import require_number
 from rapid.durations import Duration, require_seconds
 from rapid.errors import SettingsError
-from rapid.values import public_value
+from rapid.values import public_value, set_state
 
 
 class _Arguments(TypedDict, total=False):
@@ -257,6 +258,36 @@ class Settings:
 
 def _change(base: Settings, changes: Mapping[str, Any]) -> Settings:
     return replace(base, **changes)
+
+
+def is_given(settings: Settings, name: str) -> bool:
+    """Return whether the application has chosen this time, even if a preset has the same value."""
+    # by identity: a flag would not survive dataclasses.replace(), and serializers refuse a subclass of float
+    return all(getattr(settings, name) is not getattr(preset, name) for preset in _list_presets())
+
+
+@cache
+def _list_presets() -> tuple[Settings, ...]:
+    return Settings.lan(), Settings.wan(), Settings.local()
+
+
+def _save(settings: Settings) -> dict[str, Any]:
+    """Return the state for a pickle, which loses the identities that :func:`is_given` compares."""
+    times = (field.name for field in fields(Settings) if field.type == "float")
+    values = {field.name: getattr(settings, field.name) for field in fields(settings)}
+    return values | {"_not_given": [name for name in times if not is_given(settings, name)]}
+
+
+def _restore(settings: Settings, state: list[Any] | dict[str, Any]) -> None:
+    set_state(settings, state)
+    for name in state.get("_not_given", ()) if isinstance(state, dict) else ():
+        for preset in _list_presets():
+            if getattr(preset, name) == getattr(settings, name):
+                object.__setattr__(settings, name, getattr(preset, name))
+
+
+# the decorators would replace these methods in the body of the class
+Settings.__getstate__, Settings.__setstate__ = _save, _restore  # type: ignore[attr-defined,method-assign,assignment]
 
 
 _CHECKS: tuple[tuple[str, Callable[[Settings, Any], bool], str], ...] = (

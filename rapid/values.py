@@ -30,7 +30,7 @@ def public_value(cls: _Class) -> _Class:
             raise FrozenInstanceError(f"cannot delete field {name!r}")
         object.__delattr__(self, name)
 
-    methods = {"__setattr__": set_attribute, "__delattr__": delete_attribute, "__setstate__": _set_state}
+    methods = {"__setattr__": set_attribute, "__delattr__": delete_attribute, "__setstate__": set_state}
     for name, method in methods.items():
         setattr(cls, name, method)
     return cls
@@ -47,7 +47,7 @@ def make_many(cls: type[_Value], *columns: Sequence[object]) -> list[_Value]:
     return made
 
 
-def _set_state(self: Any, state: list[object] | dict[str, object]) -> None:
+def set_state(self: Any, state: list[object] | dict[str, object]) -> None:
     """Restore a pickle. An earlier release may have had no slots, or lacked the last fields."""
     if not isinstance(state, dict):
         state = {field.name: value for field, value in zip(fields(self), state, strict=False)}

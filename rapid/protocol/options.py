@@ -9,7 +9,7 @@ from rapid.detection.alert import Alert
 from rapid.detection.failure_detector import FailureDetectorFactory
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import PROTOCOL_LEVEL, ClusterId, checked_cluster_name
-from rapid.settings import Settings, require_consistent
+from rapid.settings import Settings, is_given, require_consistent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +58,5 @@ class NodeOptions:
         A busy observer delays the join for up to its ``busy_timeout``, for which this process takes its own.
         """
         timeout, may_cache = self.settings.join_timeout, self.witness_wait and not self.witness_is_current
-        # By identity, so that 30 keeps its meaning when the application gives it. A flag would not survive
-        # dataclasses.replace(), and serializers refuse a subclass of float.
-        is_doubled = may_cache and timeout is Settings.lan().join_timeout
-        return (2 * timeout if is_doubled else timeout) + self.settings.busy_timeout
+        is_default = timeout == Settings.lan().join_timeout and not is_given(self.settings, "join_timeout")
+        return (2 * timeout if may_cache and is_default else timeout) + self.settings.busy_timeout
