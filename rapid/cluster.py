@@ -574,9 +574,22 @@ class Cluster(Lifetime):
             WaitTimeout: No such view has come in time.
             StateError: The member was closed before, or :meth:`start` has not returned.
         """
+        timeout = to_seconds("timeout", timeout)
+        matches = self._prepare_wait(size, predicate)
+        try:
+            async with asyncio.timeout(timeout) as limit:
+                return await self._feed.wait_for(matches)
+        except TimeoutError as error:
+            if not limit.expired():
+                raise
+            raise self._explain_wait(size, predicate, timeout) from error
+
+    def _prepare_wait(
+        self, size: int | None, predicate: Callable[[View], bool] | None
+    ) -> Callable[[View], bool]:
+        """Check a call of :meth:`wait_for`, and return its test of a view."""
         if size is not None:
             require_whole("size", size, 0)
-        timeout = to_seconds("timeout", timeout)
         if predicate is not None:
             require_function("predicate", predicate, 1, "a plain function that takes a view", plain=True)
         if self._feed.closed:
@@ -588,19 +601,14 @@ class Cluster(Lifetime):
                 predicate is None or checked_plain("predicate", predicate, predicate(view))
             )
 
-        try:
-            async with asyncio.timeout(timeout) as limit:
-                return await self._feed.wait_for(matches)
-        except TimeoutError as error:
-            if not limit.expired():
-                raise
-            sized = f"{size} member{'' if size == 1 else 's'}"
-            wanted = " and ".join(
-                what for what, asked in ((sized, size), ("the predicate", predicate)) if asked
-            )
-            found = f"{self.view.size} present in version {self.view.version}"
-            problem = f"timed out after {timeout} s waiting for {wanted} ({found})"
-            raise WaitTimeout(self._feed.explain(problem)) from error
+        return matches
+
+    def _explain_wait(self, size: int | None, predicate: object, timeout: float | None) -> WaitTimeout:
+        sized = f"{size} member{'' if size == 1 else 's'}"
+        wanted = " and ".join(what for what, asked in ((sized, size), ("the predicate", predicate)) if asked)
+        found = f"{self.view.size} present in version {self.view.version}"
+        problem = f"timed out after {timeout} s waiting for {wanted} ({found})"
+        return WaitTimeout(self._feed.explain(problem))
 
     def subscribe(self, callback: Callback) -> Callable[[], None]:
         """Call a function with every change, in order, and with the newest view first.

@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import closing
+from math import inf
 from os import PathLike
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, NoReturn, Self, TypeVar
 
 from rapid import cluster
 from rapid.arguments import require_bool
+from rapid.blocking.calls import CALLS, Start
 from rapid.callables import checked_plain, require_function
 from rapid.concurrency.no_loop import require_no_loop
 from rapid.concurrency.originals import monotonic
 from rapid.concurrency.threads import start_application_thread
-from rapid.concurrency.waiting import Event
+from rapid.concurrency.waiting import Event, released
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.log import log
 from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.runtime import sigterm
 from rapid.runtime.feed import Reader, ViewFilter
 from rapid.runtime.options import AnyFailureDetector
 from rapid.runtime.services.lease import Lease
@@ -29,7 +32,7 @@ from rapid.views.differences import Call, Differences
 from rapid.views.hashing import Key, Where
 from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
 from rapid.views.status import MemberStatus
-from rapid.views.view import Change, View, ViewChange
+from rapid.views.view import Change, View, ViewChange, ViewGap
 
 if TYPE_CHECKING:
     from rapid.runtime.health_checks import HealthCheck
@@ -100,6 +103,7 @@ class Cluster:
             share_gil=share_gil,
         )
         self._cluster._has_own_loop = False
+        self._was_opened = self._has_ended = False
 
     def __enter__(self) -> Self:
         self.start()
@@ -112,7 +116,7 @@ class Cluster:
         if isinstance(error, GeneratorExit):  # unlike a coroutine, a thread can wait for the end
             kind = error = trace = None
         if self._cluster._services.is_mine:
-            self._run(lambda: self._cluster.__aexit__(kind, error, trace))
+            self._end(lambda: self._cluster.__aexit__(kind, error, trace))
 
     def __repr__(self) -> str:
         return repr(self._cluster)
@@ -122,21 +126,21 @@ class Cluster:
 
     def bind(self) -> Endpoint:
         """As :meth:`rapid.Cluster.bind`."""
-        return self._run(self._cluster.bind)
+        return self._open(self._cluster.bind)
 
     def start(self) -> View:
         """As :meth:`rapid.Cluster.start`."""
         try:
-            return self._run(self._cluster.start)
+            return self._open(self._cluster.start)
         except (KeyboardInterrupt, SystemExit) as error:
             # it may have come just after the member had joined
             end = type(error), error, None
-            self._run(lambda: self._cluster.__aexit__(*end))
+            self._end(lambda: self._cluster.__aexit__(*end))
             raise
 
     def leave(self) -> None:
         """As :meth:`rapid.Cluster.leave`."""
-        self._run(self._cluster.leave)
+        self._end(self._cluster.leave)
 
     def update(
         self,
@@ -158,7 +162,7 @@ class Cluster:
 
     def close(self) -> None:
         """As :meth:`rapid.Cluster.close`; the iterations and the subscribers' threads end."""
-        self._run(self._cluster.close)
+        self._end(self._cluster.close)
 
     @property
     def view(self) -> View:
@@ -251,7 +255,19 @@ class Cluster:
         predicate: Callable[[View], bool] | None = None,
     ) -> View:
         """As :meth:`rapid.Cluster.wait_for`; the predicate is called on this thread."""
-        return self._run(lambda: self._cluster.wait_for(size, timeout=timeout, predicate=predicate))
+        self._require_caller()
+        seconds = to_seconds("timeout", timeout)
+        matches, until = self._cluster._prepare_wait(size, predicate), _find_deadline(seconds)
+        with closing(Changes(self._cluster)) as changes:
+            while True:
+                try:
+                    change = changes._wait_until(changes.take, until)
+                except StopIteration:
+                    raise StateError("the member was closed before a matching view arrived") from None
+                if change is None:
+                    raise self._cluster._explain_wait(size, predicate, seconds)
+                if isinstance(change, ViewChange | ViewGap) and matches(change.view):
+                    return change.view
 
     def views(self, timeout: Duration | None = None, *, newest_only: bool = False) -> Iterator[View]:
         """Iterate over the views, as :meth:`rapid.Cluster.views` does, waiting for each.
@@ -341,11 +357,50 @@ class Cluster:
             raise StateError(f"a subscriber's thread cannot be started: {error}") from error
         return changes.close
 
-    def _run(self, call: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
-        """Await the call on an event loop that lives as long as it does; Ctrl-C cancels it."""
+    def _require_caller(self) -> None:
         self._cluster._services.require_same_process()
         require_no_loop()
-        return asyncio.run(call())
+
+    def _run(self, call: Start[Result]) -> Result:
+        """Wait for a coroutine of the member; Ctrl-C cancels it."""
+        self._require_caller()
+        # a signal handler may have interrupted this thread while it read the status or a change
+        with released(self._cluster._feed.lock):
+            return CALLS.run(call)
+
+    def _open(self, call: Start[Result]) -> Result:
+        """As :meth:`_run`, for a call that may open the member."""
+        self._require_caller()
+        self._was_opened = True
+        try:
+            CALLS.enter(self._cluster._feed)
+            if self._cluster._options.leave_at_sigterm:
+                sigterm.prepare()
+            return self._run(call)
+        finally:
+            self._tidy_up()
+
+    def _end(self, call: Start[None]) -> None:
+        """As :meth:`_run`, for a call that closes the member. Only an open one needs a thread for it."""
+        self._require_caller()
+        try:
+            if not (self._was_opened or self._cluster._binding):
+                self._cluster._services.is_closing = True
+                self._cluster._feed.close(None)
+            elif not self._has_ended:
+                self._run(call)
+        finally:
+            self._tidy_up()
+
+    def _tidy_up(self) -> None:
+        if self._cluster._services.is_closing or not self._cluster._binding:
+            self._has_ended = self._cluster._feed.closed
+            CALLS.leave(self._cluster._feed)
+        sigterm.restore_default()
+
+
+def _find_deadline(timeout: float | None) -> float:
+    return inf if timeout is None else monotonic() + timeout
 
 
 class Changes(Reader):
@@ -374,20 +429,26 @@ class Changes(Reader):
         # the feed's lock may have been held by another thread when the process was forked
         self._cluster._services.require_same_process()
         require_no_loop()
-        until = None if self._timeout is None else monotonic() + self._timeout
+        if (item := self._wait_until(take, _find_deadline(self._timeout))) is None:
+            raise WaitTimeout(
+                f"timed out after {self._timeout} s waiting for {what}; you can continue to iterate"
+            )
+        return item
+
+    def _wait_until(self, take: Callable[[], Result | None], until: float) -> Result | None:
+        """Return the next item, or None at the deadline. Raise ``StopIteration`` at the end."""
         while True:
-            with self._feed.lock:
-                if (item := take()) is not None:
-                    return item
-                if self.ended:
-                    raise StopIteration
-                woken = Event()
-                self.call_when_woken(woken.set)
+            woken = Event()
             try:
-                if not woken.wait(None if until is None else until - monotonic()):
-                    raise WaitTimeout(
-                        f"timed out after {self._timeout} s waiting for {what}; you can continue to iterate"
-                    )
+                with self._feed.lock:
+                    self.call_when_woken(woken.set)  # first, because a signal handler may release the lock
+                    if (item := take()) is not None:
+                        return item
+                    if self.ended:
+                        raise StopIteration
+                with released(self._feed.lock):
+                    if not woken.wait(until - monotonic()):
+                        return None
             finally:
                 # Ctrl-C may end the wait
                 self.stop_waiting(woken.set)

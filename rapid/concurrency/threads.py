@@ -131,6 +131,23 @@ def create_loop(kind: Callable[..., AbstractEventLoop] | None = None) -> Abstrac
     return Context().run(kind or Loop, call_on_thread)
 
 
+def start_loop(name: str) -> AbstractEventLoop:
+    """Return an event loop that runs on a new thread. Once stopped, it cancels its tasks and is closed."""
+    import asyncio
+
+    def serve() -> None:
+        with asyncio.Runner(loop_factory=lambda: loop):
+            loop.run_forever()
+
+    loop = create_loop()
+    try:
+        start_thread(serve, name)
+    except RuntimeError:
+        loop.close()
+        raise
+    return loop
+
+
 def run_loop(main: Coroutine[Any, Any, Result]) -> Result:
     """As ``asyncio.run``, on a thread that this module has started."""
     import asyncio

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, Generic, TypeVar
 
 from rapid.concurrency import green
-from rapid.concurrency.originals import Lock, monotonic
+from rapid.concurrency.originals import Lock, RLock, monotonic
 
 Result = TypeVar("Result")
 
@@ -96,6 +96,21 @@ def wait_for_result(future: Future[Result], timeout: float | None = None) -> Res
     if not wait_for_all([future], timeout):
         raise TimeoutError
     return future.result()
+
+
+@contextmanager
+def released(lock: RLock) -> Iterator[None]:
+    """Release a lock for a block, as often as the calling thread holds it, which may be never."""
+    depth = 0
+    try:
+        with suppress(RuntimeError):
+            while True:
+                lock.release()
+                depth += 1
+        yield
+    finally:
+        for _ in range(depth):
+            lock.acquire()
 
 
 def _create_event(future: Future[Any]) -> Event:

@@ -18,7 +18,7 @@ import rapid
 from rapid import blocking, discovery
 from rapid.arguments import require_bool
 from rapid.blocking.member import unwrap
-from rapid.concurrency.threads import create_loop, start_thread
+from rapid.concurrency.threads import start_loop
 from rapid.concurrency.waiting import wait_for_result
 from rapid.errors import SettingsError
 from rapid.integrations import AnyCluster
@@ -176,11 +176,9 @@ class Topic:
 def _find_loop() -> asyncio.AbstractEventLoop:
     """Return the adapters' loop of this process, and start its thread at the first use."""
     if (pid := os.getpid()) not in _loops:
-        loop = create_loop()
-        if _loops.setdefault(pid, loop) is loop:
-            start_thread(loop.run_forever, "rapid adapters")
-        else:
-            loop.close()
+        loop = start_loop("rapid adapters")
+        if _loops.setdefault(pid, loop) is not loop:
+            loop.call_soon_threadsafe(loop.stop)
     return _loops[pid]
 
 

@@ -12,19 +12,17 @@ from rapid.log import log
 LOGGERS = ("asyncio", "concurrent.futures", "grpc._cython.cygrpc", "grpc.aio._call")
 """The loggers of the code that runs on the library's thread. Child loggers do not inherit filters."""
 
-_threads: set[int] = set()
-
 
 class _Relay(logging.Filter):
-    """Passes records of the library's threads to the thread of its log, and lets all others through."""
+    """Passes records of the thread that has created it to the log's thread, and lets all others through."""
 
     def __init__(self, logger: logging.Logger) -> None:
         super().__init__()
-        self._logger = logger
+        self._logger, self._thread = logger, threading.get_ident()
         self._relaying: set[int] = set()
 
     def filter(self, record: logging.LogRecord) -> bool:
-        if threading.get_ident() not in _threads or id(record) in self._relaying:
+        if threading.get_ident() != self._thread or id(record) in self._relaying:
             return True
         log.relay(self._logger, lambda: self._handle(record), record.levelno)
         return False
@@ -41,12 +39,11 @@ class _Relay(logging.Filter):
 @contextmanager
 def relayed() -> Iterator[None]:
     """Relay the records that other libraries log on this thread, so that no handler runs on it."""
-    for name in LOGGERS:
-        logger = logging.getLogger(name)
-        if not any(isinstance(one, _Relay) for one in logger.filters):
-            logger.addFilter(_Relay(logger))
-    _threads.add(threading.get_ident())
+    relays = {logger: _Relay(logger) for logger in map(logging.getLogger, LOGGERS)}
+    for logger, relay in relays.items():
+        logger.filters = [relay, *logger.filters]  # first, or the others would be asked twice
     try:
         yield
     finally:
-        _threads.discard(threading.get_ident())
+        for logger, relay in relays.items():
+            logger.filters = [one for one in logger.filters if one is not relay]

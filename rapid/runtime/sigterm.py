@@ -105,14 +105,26 @@ _is_ending = _was_asked = _has_warned = False
 _fork = threading.local()
 
 
+def prepare() -> None:
+    """Do the main thread's part of :func:`register`, which another thread is about to call."""
+    if _can_handle() and _is_main_thread():
+        with _lock:
+            if _wrap_signal():
+                _stand_in()
+                if _watch is None and _is_unhandled():
+                    _set_actual(SIGTERM, _halt)
+
+
 def register(member: Leaver) -> None:
     """Have a member leave at SIGTERM, whenever the program neither handles nor ignores the signal."""
-    if not (hasattr(faulthandler, "register") and hasattr(signal, "pthread_sigmask")):
-        return  # on Windows SIGTERM cannot be handled
     with _lock:
-        if _wrap_signal():
+        if _can_handle() and _wrap_signal():
             _members[member] = None
             _stand_in()
+
+
+def _can_handle() -> bool:
+    return hasattr(faulthandler, "register") and hasattr(signal, "pthread_sigmask")  # not on Windows
 
 
 def unregister(member: object) -> None:
@@ -120,17 +132,19 @@ def unregister(member: object) -> None:
     global _members, _watch
     with _lock:
         _members = {one: None for one in _members if one is not member}
-        if _members or _watch is None or _is_ending:
-            return
-        watch, _watch = _watch, None
-        watch.stop()
+        if not (_members or _watch is None or _is_ending):
+            watch, _watch = _watch, None
+            watch.stop()
+        _unwrap_signal()
 
 
 def restore_default() -> None:
     """Remove the handler in Python once no member needs it. Only the main thread can."""
-    with _lock:
-        if _watch is None and _is_main_thread():
-            _remove_halt()
+    if _is_main_thread():
+        with _lock:
+            if _watch is None:
+                _remove_halt()
+                _unwrap_signal()
 
 
 def await_end() -> None:
@@ -155,6 +169,13 @@ def _wrap_signal() -> bool:
         reason = "the module signal does not call _signal in this Python; handle SIGTERM and call leave()"
         log.report(logging.WARNING, "the member will not leave at SIGTERM", reason=reason)
     return False
+
+
+def _unwrap_signal() -> None:
+    """Remove the wrappers, unless they have a handler to disguise, or another library has wrapped them."""
+    is_needed = _members or _watch is not None or _get_actual(SIGTERM) is _halt
+    if not is_needed and getattr(_signal, "signal", None) is _set_handler:
+        _signal.signal, _signal.getsignal = _set_actual, _get_actual
 
 
 def _get_handler(number: int, /) -> object:

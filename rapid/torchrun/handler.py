@@ -14,7 +14,7 @@ from torch.distributed import PrefixStore, TCPStore
 from torch.distributed.elastic import rendezvous as api
 
 import rapid
-from rapid.concurrency.threads import call_on_thread, create_loop, start_thread
+from rapid.concurrency.threads import call_on_thread, start_loop
 from rapid.torchrun.options import Options
 from rapid.torchrun.rounds import ClosedError, Group, Rounds, logger
 
@@ -41,8 +41,7 @@ class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent w
             logger.warning("the secret in the environment is ignored: tls_ca takes precedence")
         if len(options.seeds) < 3:
             logger.warning("with fewer than 3 endpoints, their failure keeps new nodes from joining this job")
-        self._options, self._loop = options, create_loop()
-        start_thread(self._loop.run_forever, "rapid torchrun")
+        self._options, self._loop = options, start_loop("rapid torchrun")
         self._rounds = self._run(_bind(options, given.local_addr))
         self._store: Any = None
 
