@@ -17,6 +17,7 @@ from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.context import ANY_NODE
 from rapid.protocol.durable import DurableState
 from rapid.protocol.messages import Header, Message, Probe
+from rapid.protocol.node import Node
 from rapid.protocol.outputs import (
     Discover,
     Event,
@@ -32,7 +33,6 @@ from rapid.protocol.outputs import (
 )
 from rapid.protocol.recovery.witness import Details
 from rapid.runtime.advertise import AUTO, detect_address
-from rapid.runtime.core import Core
 from rapid.runtime.inbox import Inbox, Received
 from rapid.runtime.options import Options
 from rapid.runtime.own_host import Listener
@@ -72,7 +72,7 @@ class Driver:
 
     def __init__(
         self,
-        make: Callable[[Endpoint, random.Random], Core],
+        make: Callable[[Endpoint, random.Random], Node],
         options: Options,
         happened: Callable[[Event], None],
         ended: Callable[[BaseException | None], None],
@@ -108,7 +108,7 @@ class Driver:
         self._ended = ended
         self._stopping = asyncio.Event()
         self._error: BaseException | None = None
-        self._core: Core | None = None
+        self._core: Node | None = None
         self._installed: Configuration | None = None
         self._checks: HealthChecks | None = None
         if options.health_check is not None:
@@ -181,7 +181,7 @@ class Driver:
         """Pass a release of the application on to the node. Only on the driver's thread."""
         self._turn(lambda core, now: core.release(ClusterId.parse(cluster_id), version, now))
 
-    def call_node(self, step: Callable[[Core, float], None]) -> None:
+    def call_node(self, step: Callable[[Node, float], None]) -> None:
         """Pass ``step(node, now)`` to the node as one input. Thread-safe."""
         self.call(lambda: self._turn(step))
 
@@ -343,7 +343,7 @@ class Driver:
         self._turn(lambda core, now: core.on_listed(addresses, asked_at, now, details))
         return self._core is not None and self._core.witness_obstacle(clock()) is not None
 
-    def _register(self, core: Core) -> None:
+    def _register(self, core: Node) -> None:
         """Bring this member's entry in the directory up to date."""
         if self._registration is not None and self._has_begun:
             # with a state file, another process may go on under the same node id
@@ -385,7 +385,7 @@ class Driver:
         self._inbox.put(messages, token)
 
     def _receive(self, ready: list[Received]) -> None:
-        def receive(core: Core, now: float) -> None:
+        def receive(core: Node, now: float) -> None:
             for message, token in ready:
                 core.receive(message, now, token)
 
@@ -409,12 +409,12 @@ class Driver:
             lambda core, now: core.on_health_checked(member.endpoint, member.node_id, sequence, passed, now)
         )
 
-    def _look_up(self, then: Callable[[Core, Sequence[Endpoint], float], None]) -> None:
+    def _look_up(self, then: Callable[[Node, Sequence[Endpoint], float], None]) -> None:
         """Resolve the seeds, unless that is already in progress, and pass them to the node."""
         if self._discovery is not None and (self._discovering is None or self._discovering.done()):
             self._discovering = self._loop.create_task(self._discover(then))
 
-    async def _discover(self, then: Callable[[Core, Sequence[Endpoint], float], None]) -> None:
+    async def _discover(self, then: Callable[[Node, Sequence[Endpoint], float], None]) -> None:
         assert self._discovery is not None
         assert self._known_as is not None, "join() comes after start() has bound the port"
         self._seeds = seeds = await self._discovery.addresses(self._known_as)
@@ -425,7 +425,7 @@ class Driver:
         if (proofs := self._proofs) is not None:
             self._turn(lambda core, now: core.rule_out_rivals(proofs.is_only_cluster, now))
 
-    def _turn(self, step: Callable[[Core, float], None]) -> None:
+    def _turn(self, step: Callable[[Node, float], None]) -> None:
         """Pass one input to the node, then carry out all its outputs."""
         core = self._core
         if core is None or self._stopping.is_set():

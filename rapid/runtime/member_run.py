@@ -41,7 +41,6 @@ from rapid.protocol.outputs import (
 from rapid.runtime import process_exit, sickness
 from rapid.runtime.causes import explain_join
 from rapid.runtime.contained import contained
-from rapid.runtime.core import Core
 from rapid.runtime.driver import Driver
 from rapid.runtime.event_log import Lifecycle
 from rapid.runtime.farewells import Farewells
@@ -112,7 +111,7 @@ class MemberRun:
             options.failure_detector, default, self._detector_failed
         )
 
-        def make(me: Endpoint, rng: Random) -> Core:
+        def make(me: Endpoint, rng: Random) -> Node:
             own = replace(options, failure_detector=failure_detector, tick_origin=wall_clock_origin())
             own = replace(own, alerted=feed.journal.alerted)
             if options.durable:  # past the validation, which keeps this key from applications
