@@ -38,6 +38,11 @@ def read_proc(pid, file, field):
     return int(line.removeprefix(field).split()[0])
 
 
+def read_unhindered_time():
+    """Return the time less this thread's waits for a processor. Its wait for the solver still counts."""
+    return time.monotonic() - int(Path("/proc/thread-self/schedstat").read_text().split()[1]) / 1e9
+
+
 def solver_pid():
     solver.start_solver()
     return solver._idle[-1]._process.pid
@@ -87,7 +92,7 @@ def test_any_magnitude_keeps_the_deadline_within_a_gigabyte(unit, policy, size, 
     Path("/proc/self/clear_refs").write_text("5")  # resets the peak
     before = read_proc("self", "status", "VmRSS:")
     with cluster(*size, unit, slack) as db:
-        solve_and_check(db, policy, deadline, time.monotonic)
+        solve_and_check(db, policy, deadline, read_unhindered_time)
     grown = (read_proc("self", "status", "VmHWM:") - before) << 10
     assert grown + read_proc(solver_pid(), "limits", "Max address space") < 10**9
 

@@ -44,9 +44,10 @@ def is_removed_in_time(fault, before, seed=1):
 @pytest.mark.parametrize("before", [spike, slight_loss])
 @pytest.mark.parametrize("fault", FAULTS)
 def test_faulty_members_go_about_as_quickly_as_without_a_rule_against_noise(fault, before):
-    # in one run of ten, a member of the lossy rack is lucky with its packets
+    # In one run of ten, a member of the lossy rack is lucky with its packets. Most of nine runs are that
+    # lucky once in a thousand times.
     assert median(
-        is_removed_in_time(fault, before, seed) for seed in range(3 if fault == "lossy rack" else 1)
+        is_removed_in_time(fault, before, seed) for seed in range(9 if fault == "lossy rack" else 1)
     )
 
 

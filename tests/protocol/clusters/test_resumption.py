@@ -38,7 +38,7 @@ def test_the_check_finds_observers_that_keep_the_old_outcomes(monkeypatch):
 def test_reports_of_the_predecessor_are_withdrawn_at_once():
     world, members = durable_cluster()
     world.black_hole(members[-1], members[:2])
-    world.run_until(lambda: members[-1] in world.live[2].node.epoch.detector.reported, 10.0)
+    assert world.run_until(lambda: members[-1] in world.live[2].node.epoch.detector.reported, 10.0)
     world.heal()
     world.restart(members[-1])
     world.run(0.3)
