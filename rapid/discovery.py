@@ -306,7 +306,8 @@ def file(path: str | os.PathLike[str]) -> SeedProvider:
     if not isinstance(path, str | os.PathLike) or not os.fspath(path):
         raise SettingsError("seeds", f"{path!r} is not a path; give the file that lists the seeds")
 
-    path = path if Path(path).exists() else _expand_home(path)  # a folder named ~ keeps its meaning
+    # A folder named ~ keeps its meaning. Unlike pathlib, os.path also answers inside a closed folder.
+    path = path if os.path.exists(path) else _expand_home(path)
 
     def read() -> bytes:
         if Path(path).is_dir():

@@ -20,7 +20,7 @@ PLAIN = {"errors", "settings", "arguments", "callables", "durations", "values"}
 """Values that every layer may use."""
 TOLD = {"views"}
 """The values that applications receive: as pure as the core."""
-HELPERS = {"concurrency", "grpc_import", "log", "log_thread", "parsing"}
+HELPERS = {"concurrency", "grpc_import", "log", "log_thread", "parsing", "system"}
 """What knows nothing of members."""
 ALLOWED = {
     "errors": set[str](),
@@ -29,6 +29,7 @@ ALLOWED = {
     "arguments": {"errors", "durations"},
     "callables": {"errors", "arguments"},
     "values": set[str](),
+    "system": set[str](),
     "settings": {"errors", "arguments", "durations", "values"},
     "overlay": PLAIN,
     "detection": PLAIN | {"overlay"},

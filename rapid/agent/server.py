@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
 import socket
 import sys
 from collections import Counter
@@ -19,6 +18,7 @@ from rapid.agent.connections import IDLE, Limited
 from rapid.errors import BindError
 from rapid.overlay.member import Endpoint
 from rapid.runtime.seeds import is_wildcard
+from rapid.system.processes import read_descriptor_limits
 
 GRACE = 2
 """Whole seconds that unfinished responses may take at shutdown."""
@@ -48,9 +48,10 @@ def bound(endpoint: Endpoint, remedy: str = "another with --admin") -> socket.so
         dual = family == socket.AF_INET6 and is_wildcard(endpoint.host) and socket.has_dualstack_ipv6()
         return socket.create_server(endpoint, family=family, backlog=BACKLOG, dualstack_ipv6=dual)
     except (OSError, UnicodeError) as problem:
-        # name resolution errors have no positive errno
-        number = getattr(problem, "errno", None) or 0
-        reason = os.strerror(number) if number > 0 else f"{endpoint.host} does not resolve"
+        # create_server wraps the system's own error, whose number os.strerror does not know on Windows
+        cause = problem.__context__ if isinstance(problem.__context__, OSError) else problem
+        is_resolved = isinstance(cause, OSError) and not isinstance(cause, socket.gaierror)
+        reason = getattr(cause, "strerror", cause) if is_resolved else f"{endpoint.host} does not resolve"
         raise BindError(
             f"cannot listen on {endpoint} for the admin endpoint: {reason}; choose {remedy}"
         ) from problem
@@ -98,12 +99,7 @@ async def serving(
 
 def most_connections() -> int:
     """Return the number of connections that leaves enough file descriptors for the member."""
-    try:
-        import resource
-    except ImportError:  # Windows has no such limit
-        return CONNECTIONS
-    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return CONNECTIONS if limit == resource.RLIM_INFINITY else max(2, min(CONNECTIONS, limit // SHARE))
+    return max(2, min(CONNECTIONS, read_descriptor_limits()[0] // SHARE))
 
 
 @contextmanager

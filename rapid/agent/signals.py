@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -85,7 +86,7 @@ def outlast_other_processes() -> None:
     this agent to leave, and Kubernetes would report that hook as failed.
     """
     deadline = time.monotonic() + LINGER
-    while os.getpid() == 1 and time.monotonic() < deadline:
+    while sys.platform != "win32" and os.getpid() == 1 and time.monotonic() < deadline:
         with suppress(ChildProcessError):
             os.waitpid(-1, os.WNOHANG)
         try:

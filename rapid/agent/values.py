@@ -9,7 +9,6 @@ from __future__ import annotations
 import dataclasses
 import os
 import re
-import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import date, time
 from difflib import get_close_matches
@@ -17,6 +16,7 @@ from typing import Any
 
 from rapid.parsing import parse_bool, parse_duration, parse_int, parse_json, split_list, trim, unquote
 from rapid.settings import Settings
+from rapid.system.processes import name_shell, split_command
 
 BASES = {"lan": Settings.lan, "wan": Settings.wan, "local": Settings.local}
 """The default settings for each kind of network."""
@@ -119,9 +119,9 @@ def read_command(value: object, doubts: list[str]) -> tuple[str, ...]:
         value = parsed
     if not isinstance(value, str):
         return tuple(map(as_text, _items(value)))
-    words = shlex.split(trim(value))
+    words = split_command(trim(value))
     if operator := next((word for word in words if word in _SHELL_OPERATORS), None):
-        raise ValueError(f"{operator!r} needs a shell, and none is used; write sh -c 'COMMAND'")
+        raise ValueError(f"{operator!r} needs a shell, and none is used; write {name_shell()}")
     return tuple(words)
 
 

@@ -40,9 +40,9 @@ def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
     try:
         from rapid.cli.certificate_authority import CertificateAuthority, CertificateError, alternative_names
-    except ModuleNotFoundError as missing:
-        if missing.name is None or missing.name.partition(".")[0] != "cryptography":
-            raise
+    except ImportError as error:
+        if not isinstance(error, ModuleNotFoundError) or (error.name or "").split(".")[0] != "cryptography":
+            return _fail(f"the package 'cryptography' cannot be loaded ({error}); reinstall it", status=1)
         return _fail(
             "the package 'cryptography' is not installed; pip install 'rapid-membership[tls]'", status=1
         )

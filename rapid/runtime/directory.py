@@ -13,7 +13,6 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from functools import cache
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -24,6 +23,7 @@ from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.runtime.services.clock import wall_clock_ns
 from rapid.runtime.services.environment import environment
+from rapid.system.files import LockedFile, WatchedFile, describe_owner, find_machine, find_network
 
 if TYPE_CHECKING:
     from rapid.views.view import View
@@ -45,15 +45,12 @@ HEARTBEAT = 2.0
 STALE_AFTER = 3 * HEARTBEAT
 """Seconds without one after which a seed comes last, so that another one founds the cluster."""
 
-_descriptors: set[int] = set()
-"""The open files of this process. A forked child closes them, or it would keep a dead parent's lock."""
-
 
 class _Entry:
     """The file of a member. It is kept open, so that only the member's end can make it seem free."""
 
     def __init__(self, path: Path) -> None:
-        self.descriptor = _open(path, os.O_RDONLY)
+        self.file = WatchedFile(path)
         self.fields: dict[str, Any] = {}
         self.node_ids: list[NodeId] = []
         self.is_malformed = False
@@ -61,21 +58,12 @@ class _Entry:
         self._path = path
         self._size = self._lines = self._malformed = 0
 
-    def is_locked(self) -> bool:
-        import fcntl
-
-        try:
-            fcntl.flock(self.descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except BlockingIOError:
-            return True
-        return False
-
     def read(self) -> None:
         """Take in the lines that were completed since the last call."""
-        size = os.fstat(self.descriptor).st_size
+        size = self.file.stat().st_size
         if (new := min(size, SIZE_LIMIT) - self._size) <= 0:
             return
-        *lines, rest = os.pread(self.descriptor, new, self._size).split(b"\n", LINES_LIMIT - self._lines)
+        *lines, rest = self.file.read(self._size, new).split(b"\n", LINES_LIMIT - self._lines)
         for line in lines:
             self._size += len(line) + 1
             self._lines += 1
@@ -111,10 +99,7 @@ class _Entry:
 
     def is_stale(self) -> bool:
         """Return whether the member's heartbeat has stopped. Those of 0.3.0 have none."""
-        return (
-            "beats" in self.fields
-            and os.fstat(self.descriptor).st_mtime < wall_clock_ns() / 1e9 - STALE_AFTER
-        )
+        return "beats" in self.fields and self.file.stat().st_mtime < wall_clock_ns() / 1e9 - STALE_AFTER
 
     def seed(self) -> Endpoint | None:
         with suppress(EndpointError):
@@ -133,7 +118,7 @@ class _Files:
         self._dead: dict[str, None] = {}
         self._unreadable: dict[str, None] = {}
         self._name = ""
-        self._locks: list[int] = []
+        self._locks: list[LockedFile] = []
         """This member's file, and earlier ones that were deleted: the others may still have them open."""
         self._lines = b""
 
@@ -141,11 +126,11 @@ class _Files:
         """Release the lock. Call it when the member can send nothing more."""
         self._close_entries()
         while self._locks:
-            _close(self._locks.pop(), unlock=True)
+            self._locks.pop().close()
 
     def _close_entries(self) -> None:
         for entry in self._entries.values():
-            _close(entry.descriptor)
+            entry.file.close()
         self._entries.clear()
 
     def _prepare(self, **fields: object) -> None:
@@ -158,32 +143,15 @@ class _Files:
         return [one for one in entries if self._cluster_name in (None, one.fields.get("cluster_name"))]
 
     def _explain(self, error: OSError) -> BindError:
-        owner = ""
-        with suppress(OSError):
-            if (user := self._path.stat().st_uid) != os.geteuid():
-                owner = f" (it belongs to user {user}, and this is user {os.geteuid()})"
+        owner = describe_owner(self._path)
         return BindError(
             f"cannot register in the directory {self._path}{owner}: {error}; give one on a local disk that "
             "this user may write"
         )
 
     def _create(self) -> None:
-        import fcntl
-
         self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        # locked before it gets its name, so that it never seems dead
-        hidden = self._path / f".{self._name}.new"
-        self._locks.append(descriptor := _open(hidden, os.O_WRONLY | os.O_CREAT | os.O_EXCL))
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            with suppress(OSError):  # some file systems have no modes
-                os.fchmod(descriptor, 0o644)  # whatever the umask: the service must read root's file
-            os.write(descriptor, self._lines)
-            hidden.rename(self._path / self._name)
-        except OSError:
-            _close(self._locks.pop())
-            hidden.unlink(missing_ok=True)
-            raise
+        self._locks.append(LockedFile(self._path / self._name, self._lines))
 
     def _scan(self) -> list[_Entry]:
         """Open the new files, and return those whose lock has become free."""
@@ -199,11 +167,11 @@ class _Files:
                 self._add_entry(name)
         freed = []
         for name, entry in list(self._entries.items()):
-            is_alive = entry.is_locked()
+            is_alive = entry.file.is_locked()
             entry.read()  # afterwards, so that an ended member's last node id is among them
             if is_alive:
                 continue
-            _close(self._entries.pop(name).descriptor)
+            self._entries.pop(name).file.close()
             self._dead[name] = None
             freed.append(entry)
         return freed
@@ -251,7 +219,7 @@ class Registration(_Files):
     def register(self, me: Endpoint) -> None:
         """Create this member's file. Raises :class:`BindError`."""
         self._me = [me]
-        self._prepare(format=FORMAT, endpoint=str(me), network=_network(), beats=True)
+        self._prepare(format=FORMAT, endpoint=str(me), network=find_network(), beats=True)
         try:
             self._note_ends()
             self._require_one_network(me)
@@ -273,8 +241,8 @@ class Registration(_Files):
     def state(self, **fields: object) -> None:
         """Add a line to this member's file."""
         self._lines += (line := _line(**fields))
-        for descriptor in tuple(self._locks):
-            os.write(descriptor, line)
+        for file in tuple(self._locks):
+            file.append(line)
 
     def knows(self, members: Iterable[Member]) -> Iterator[bool]:
         """Yield for each member whether it has or had a file here."""
@@ -326,9 +294,9 @@ class Registration(_Files):
 
     def _beat(self) -> None:
         now = wall_clock_ns()
-        for descriptor in self._locks:
+        for file in self._locks:
             with suppress(OSError):
-                os.utime(descriptor, ns=(now, now))
+                file.touch(now)
         self._heartbeat = asyncio.get_running_loop().call_later(HEARTBEAT, self._beat)
 
     def _note_ends(self) -> None:
@@ -345,7 +313,9 @@ class Registration(_Files):
         for entry in self._ours():
             theirs, seed = entry.fields.get("network"), entry.seed()
             is_apart = (
-                theirs and _network() not in (None, theirs) and entry.fields.get("machine") == find_machine()
+                theirs
+                and find_network() not in (None, theirs)
+                and entry.fields.get("machine") == find_machine()
             )
             if seed is not None and is_apart and (_is_loopback(seed) or _is_loopback(me)):
                 raise BindError(
@@ -393,48 +363,5 @@ def _is_loopback(endpoint: Endpoint) -> bool:
         return endpoint.host == "localhost"
 
 
-def _network() -> int | None:
-    """Return the identity of this process's network namespace, where the system has those."""
-    try:
-        return Path("/proc/self/ns/net").stat().st_ino
-    except OSError:
-        return None
-
-
 def _line(**fields: object) -> bytes:
     return json.dumps(fields).encode() + b"\n"
-
-
-@cache
-def find_machine() -> str:
-    """Return the identity of the running kernel, which its containers share."""
-    try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
-    except OSError:
-        return os.uname().nodename
-
-
-def _open(path: Path, flags: int) -> int:
-    _descriptors.add(descriptor := os.open(path, flags, 0o644))
-    return descriptor
-
-
-def _close(descriptor: int, *, unlock: bool = False) -> None:
-    import fcntl
-
-    if descriptor in _descriptors:
-        _descriptors.remove(descriptor)
-        try:
-            if unlock:  # closing is not enough while a child that is just starting shares the descriptor
-                fcntl.flock(descriptor, fcntl.LOCK_UN)
-        finally:
-            os.close(descriptor)
-
-
-def _close_in_child() -> None:
-    while _descriptors:
-        os.close(_descriptors.pop())
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_close_in_child)

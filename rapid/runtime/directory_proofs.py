@@ -15,9 +15,10 @@ from xxhash import xxh64_hexdigest
 
 from rapid.concurrency.originals import Lock
 from rapid.log import log
-from rapid.runtime.directory import Registration, find_machine
+from rapid.runtime.directory import Registration
 from rapid.runtime.presence import Presence
 from rapid.runtime.services.clock import clock
+from rapid.system.files import find_machine
 
 if TYPE_CHECKING:
     from rapid.overlay.member import ClusterId

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from xxhash import xxh64_intdigest
 
-from rapid.runtime.file_lock import is_range_locked, open_folder, share_byte, unlock_file
+from rapid.system.range_locks import is_range_locked, open_folder, share_byte, unlock_file
 
 BITS = 31
 """Bits of an offset that name the service, and as many that name the cluster."""

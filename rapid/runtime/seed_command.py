@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
 import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import IO
 
+from rapid.system.processes import find_program, kill_group
 from rapid.transport.daemon_thread import on_daemon_thread
 
 _ERROR_TAIL = 300
@@ -23,9 +22,7 @@ async def run_command(arguments: Sequence[str], seconds: float, limit: int) -> b
     the last two cases, and on cancellation, the program is killed with its process group.
     """
     # threads, because asyncio's subprocesses depend on the application's event loop policy
-    process = subprocess.Popen(  # noqa: ASYNC220 - threads wait for it
-        arguments, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, process_group=0
-    )
+    process = _start(arguments)
 
     def read_output() -> bytes:
         assert process.stdout is not None, "it is a pipe"
@@ -51,6 +48,15 @@ async def run_command(arguments: Sequence[str], seconds: float, limit: int) -> b
     return output
 
 
+def _start(arguments: Sequence[str]) -> subprocess.Popen[bytes]:
+    command, pipe = [find_program(arguments[0]), *arguments[1:]], subprocess.PIPE
+    try:
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, process_group=0)
+    except OSError as error:
+        error.filename = arguments[0]  # Windows does not name it
+        raise
+
+
 def _read_tail(stream: IO[bytes] | None) -> str:
     assert stream is not None, "it is a pipe"
     tail = b""
@@ -61,11 +67,7 @@ def _read_tail(stream: IO[bytes] | None) -> str:
 
 
 def _kill(process: subprocess.Popen[bytes]) -> None:
-    with suppress(OSError):
-        if hasattr(os, "killpg"):
-            os.killpg(process.pid, signal.SIGKILL)
-        else:
-            process.kill()
+    kill_group(process.pid)
     # a killed process ends at once, unless it hangs in the kernel; the event loop must not wait for that
     with suppress(subprocess.TimeoutExpired):
         process.wait(0.05)

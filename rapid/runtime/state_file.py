@@ -15,7 +15,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.proto.durable import decode_state, encode_agreement, encode_configuration
 from rapid.protocol.durable import DurableState
-from rapid.runtime.file_lock import lock_file, unlock_file
+from rapid.system.range_locks import lock_file, unlock_file
 
 try:
     import sqlite3

@@ -90,15 +90,21 @@ def read_secrets(field: str, path: str) -> list[bytes]:
         raise TLSError(field, f"{path}: the secret is not text; {ADVICE}") from None
 
 
+def _explain_cryptography(error: ImportError) -> str:
+    """Return the package's name, why its import has failed if it is installed, and the remedy."""
+    if isinstance(error, ModuleNotFoundError) and (error.name or "").partition(".")[0] == "cryptography":
+        return "the package 'cryptography'; pip install 'rapid-membership[tls]'"
+    return f"the package 'cryptography', which is installed but cannot be loaded ({error}); reinstall it"
+
+
 def derive_certificates(field: str, secrets: Sequence[bytes]) -> tuple[bytes, bytes, bytes]:
     """Return, in PEM, an authority for each secret, a new certificate from the first one, and its key."""
     try:
         from cryptography.hazmat.primitives import serialization
         from cryptography.hazmat.primitives.asymmetric import ec, ed25519
         from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
-    except ImportError as missing:
-        problem = "a secret needs the package 'cryptography'; pip install 'rapid-membership[tls]'"
-        raise TLSError(field, problem) from missing
+    except ImportError as error:
+        raise TLSError(field, f"a secret needs {_explain_cryptography(error)}") from error
 
     # Members of all releases must derive the same authority: never change these parameters or its name.
     # scrypt slows the guessing of a poor secret, which anyone who has seen a certificate can do offline.

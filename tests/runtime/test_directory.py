@@ -148,12 +148,12 @@ async def test_the_files_of_other_users_block_nobody(tmp_path, monkeypatch, capl
     (file,) = tmp_path.iterdir()
     assert file.stat().st_mode & 0o777 == 0o644
 
-    def refuse(path, flags, open_file=directory._open):  # root could read a file of any mode
+    def refuse(path, open_file=directory.WatchedFile):  # root could read a file of any mode
         if path == file:
             raise PermissionError
-        return open_file(path, flags)
+        return open_file(path)
 
-    monkeypatch.setattr(directory, "_open", refuse)
+    monkeypatch.setattr(directory, "WatchedFile", refuse)
     async with rapid.Cluster("127.0.0.1:0", seeds=discovery.directory(tmp_path)):
         flush()
     assert caplog.text.count(f"another user is ignored path={file}") == 1
@@ -161,9 +161,9 @@ async def test_the_files_of_other_users_block_nobody(tmp_path, monkeypatch, capl
 
 
 async def test_a_seed_in_another_network_namespace_is_named_at_once(start, monkeypatch):
-    monkeypatch.setattr(directory, "_network", lambda: 1)
+    monkeypatch.setattr(directory, "find_network", lambda: 1)
     await start(cluster_name="shop")
-    monkeypatch.setattr(directory, "_network", lambda: 2)
+    monkeypatch.setattr(directory, "find_network", lambda: 2)
     with pytest.raises(rapid.BindError, match="another network namespace"):
         await start(cluster_name="shop")
     await start(cluster_name="blog")

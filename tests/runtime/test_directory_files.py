@@ -1,6 +1,5 @@
 """A malformed file in a directory is named once, costs little, and proves nothing."""
 
-import fcntl
 import json
 from contextlib import closing
 
@@ -9,6 +8,7 @@ from structlog.testing import capture_logs
 
 from rapid import Endpoint, Member, NodeId
 from rapid.runtime import directory
+from rapid.system.files import LockedFile
 
 ME = Member(Endpoint("127.0.0.1", 7400), NodeId(bytes(range(16))))
 FILES = {
@@ -27,9 +27,8 @@ FILES = {
 async def test_a_locked_file_is_skipped(tmp_path, monkeypatch, kind):
     parsed, loads = [], json.loads
     monkeypatch.setattr(json, "loads", lambda line: parsed.append(line) or loads(line))
-    (path := tmp_path / "odd.member").write_bytes(FILES[kind])
-    with path.open() as file, capture_logs() as logs, closing(directory.Registration(tmp_path, "")) as own:
-        fcntl.flock(file, fcntl.LOCK_EX)
+    file = LockedFile(path := tmp_path / "odd.member", FILES[kind])
+    with closing(file), capture_logs() as logs, closing(directory.Registration(tmp_path, "")) as own:
         own.register(ME.endpoint)
         own.update((ME.node_id,), is_seed=True)
         assert await own() == await own() == [ME.endpoint]

@@ -11,9 +11,11 @@ import os
 import struct
 import sys
 from pathlib import Path
+from typing import Literal
 
 _FLOCK = struct.Struct("hhqqi0q")
 """``struct flock``: type, whence, start, length and pid."""
+_UNSUPPORTED = "this system does not support open file description (OFD) locks"
 _held: set[int] = set()
 """The descriptors of this process that hold a lock."""
 
@@ -31,7 +33,7 @@ def lock_file(path: Path) -> int | None:
     except OSError:
         return None
     try:
-        _set_lock(descriptor, locked=True)
+        _control(descriptor, "lock")
     except OSError as error:
         os.close(descriptor)
         if error.errno in (errno.EAGAIN, errno.EACCES):
@@ -47,7 +49,7 @@ def unlock_file(descriptor: int | None) -> None:
         _held.remove(descriptor)
         try:
             # closing is not enough while a child that is just starting shares the descriptor
-            _set_lock(descriptor, locked=False)
+            _control(descriptor, "unlock")
         finally:
             os.close(descriptor)
 
@@ -55,39 +57,33 @@ def unlock_file(descriptor: int | None) -> None:
 def open_folder(path: Path) -> int:
     """Return a descriptor for :func:`share_byte`, which :func:`unlock_file` closes. Raises OSError."""
     if sys.platform != "linux":
-        raise OSError(errno.ENOTSUP, "this system does not support open file description (OFD) locks")
+        raise OSError(errno.ENOTSUP, _UNSUPPORTED)
     _held.add(descriptor := os.open(path, os.O_RDONLY | os.O_DIRECTORY))
     return descriptor
 
 
 def share_byte(descriptor: int, offset: int, *, locked: bool) -> None:
     """Lock one byte for reading, or unlock it."""
-    import fcntl
-
-    _control(descriptor, fcntl.F_OFD_SETLK, fcntl.F_RDLCK if locked else fcntl.F_UNLCK, offset, 1)
+    _control(descriptor, "share" if locked else "unlock", offset, 1)
 
 
 def is_range_locked(descriptor: int, start: int, stop: int) -> bool:
     """Return whether any other descriptor holds a lock on a byte of the range."""
+    return start < stop and _control(descriptor, "test", start, stop - start)
+
+
+def _control(
+    descriptor: int, action: Literal["lock", "share", "unlock", "test"], start: int = 0, length: int = 0
+) -> bool:
+    """Act on a range, by default the whole file. Return whether the system's answer names a lock."""
+    if sys.platform != "linux":
+        raise OSError(errno.ENOTSUP, _UNSUPPORTED)
     import fcntl
 
-    if start >= stop:
-        return False
-    return _control(descriptor, fcntl.F_OFD_GETLK, fcntl.F_WRLCK, start, stop - start) != fcntl.F_UNLCK
-
-
-def _set_lock(descriptor: int, *, locked: bool) -> None:
-    import fcntl
-
-    _control(descriptor, fcntl.F_OFD_SETLK, fcntl.F_WRLCK if locked else fcntl.F_UNLCK, 0, 0)
-
-
-def _control(descriptor: int, command: int, kind: int, start: int, length: int) -> int:
-    """Run a command on a range, or with length 0 on the whole file. Return the kind of lock in its answer."""
-    import fcntl
-
+    command = fcntl.F_OFD_GETLK if action == "test" else fcntl.F_OFD_SETLK
+    kind = {"share": fcntl.F_RDLCK, "unlock": fcntl.F_UNLCK}.get(action, fcntl.F_WRLCK)
     answer = fcntl.fcntl(descriptor, command, _FLOCK.pack(kind, os.SEEK_SET, start, length, 0))
-    return int(_FLOCK.unpack(answer)[0])
+    return int(_FLOCK.unpack(answer)[0]) != fcntl.F_UNLCK
 
 
 def _close_in_child() -> None:

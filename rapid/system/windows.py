@@ -1,0 +1,75 @@
+"""The calls of Windows that the standard library lacks. All raise OSError."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import sys
+from ctypes.wintypes import DWORD, HANDLE, LPCWSTR, LPVOID
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+assert sys.platform == "win32" or not TYPE_CHECKING
+
+_GENERIC_READ, _GENERIC_WRITE = 0x80000000, 0x40000000
+_SHARE_READ_WRITE_DELETE = 0x7
+_CREATE_NEW, _OPEN_EXISTING = 1, 3
+_ATTRIBUTE_NORMAL = 0x80
+_FAIL_IMMEDIATELY, _EXCLUSIVE_LOCK = 0x1, 0x2
+_ERROR_LOCK_VIOLATION = 33
+_LOCKED_BYTE = 1 << 30
+"""Nobody else can read a locked byte, so it lies beyond the end of the file. All releases must agree."""
+
+
+class _Overlapped(ctypes.Structure):
+    _fields_ = (("internal", LPVOID * 2), ("offset", DWORD), ("offset_high", DWORD), ("event", HANDLE))
+
+
+@cache
+def _load_kernel() -> ctypes.WinDLL:
+    kernel, position = ctypes.WinDLL("kernel32", use_last_error=True), ctypes.POINTER(_Overlapped)
+    kernel.CreateFileW.argtypes = (LPCWSTR, DWORD, DWORD, LPVOID, DWORD, DWORD, HANDLE)
+    kernel.CreateFileW.restype = HANDLE
+    kernel.LockFileEx.argtypes = (HANDLE, DWORD, DWORD, DWORD, DWORD, position)
+    kernel.UnlockFileEx.argtypes = (HANDLE, DWORD, DWORD, DWORD, position)
+    return kernel
+
+
+def open_shared(path: Path, *, create: bool) -> int:
+    """Open a file that no child inherits. Unlike with ``os.open``, it can be renamed while it is open."""
+    import msvcrt
+
+    access, disposition = (_GENERIC_WRITE, _CREATE_NEW) if create else (_GENERIC_READ, _OPEN_EXISTING)
+    handle = _load_kernel().CreateFileW(
+        str(path), access, _SHARE_READ_WRITE_DELETE, None, disposition, _ATTRIBUTE_NORMAL, None
+    )
+    if handle == HANDLE(-1).value:
+        error = ctypes.WinError(ctypes.get_last_error())
+        error.filename = str(path)
+        raise error
+    return msvcrt.open_osfhandle(handle, os.O_NOINHERIT)
+
+
+def lock(descriptor: int, *, exclusive: bool) -> None:
+    """Lock a file for this handle, or raise BlockingIOError. ``msvcrt.locking`` has no shared locks."""
+    import msvcrt
+
+    handle, flags = msvcrt.get_osfhandle(descriptor), _FAIL_IMMEDIATELY | _EXCLUSIVE_LOCK * exclusive
+    if not _load_kernel().LockFileEx(handle, flags, 0, 1, 0, _Overlapped(offset=_LOCKED_BYTE)):
+        error = ctypes.WinError(ctypes.get_last_error())
+        raise BlockingIOError(error.strerror) if error.winerror == _ERROR_LOCK_VIOLATION else error
+
+
+def unlock(descriptor: int) -> None:
+    """Release the lock of this handle."""
+    import msvcrt
+
+    handle = msvcrt.get_osfhandle(descriptor)
+    if not _load_kernel().UnlockFileEx(handle, 0, 1, 0, _Overlapped(offset=_LOCKED_BYTE)):
+        raise ctypes.WinError(ctypes.get_last_error())
+
+
+def is_wine() -> bool:
+    """Return whether Wine stands in for Windows."""
+    return hasattr(ctypes.WinDLL("ntdll"), "wine_get_version")

@@ -1,0 +1,43 @@
+"""Command lines and limits, by the rules of each system."""
+
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from rapid.system import processes
+from tests.support.processes import started
+
+
+@pytest.mark.parametrize(
+    ("platform", "line", "words"),
+    [
+        ("win32", r"C:\tools\seeds.exe .\new", [r"C:\tools\seeds.exe", r".\new"]),
+        ("win32", r'"C:\Program Files\a.exe" "\\host\a b"', [r"C:\Program Files\a.exe", r"\\host\a b"]),
+        ("win32", r'a C:\ --in="C:\a b\\"', ["a", "C:\\", "--in=C:\\a b\\"]),
+        ("win32", r'''a 'C:\a b' "say \"x\""''', ["a", r"C:\a b", 'say "x"']),
+        ("linux", r"a\ b c\\d", ["a b", r"c\d"]),
+    ],
+)
+def test_a_command_line_is_split(platform, line, words, monkeypatch):
+    monkeypatch.setattr(processes, "sys", SimpleNamespace(platform=platform))
+    assert processes.split_command(line) == words
+
+
+def test_an_infinite_hard_limit_is_not_asked_for(monkeypatch):
+    resource, asked = pytest.importorskip("resource", reason="needs limits of descriptors"), []
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (256, resource.RLIM_INFINITY))
+    monkeypatch.setattr(resource, "setrlimit", lambda _, limits: asked.append(limits))
+    processes.allow_all_descriptors()
+    assert asked == [(10240, resource.RLIM_INFINITY)]
+
+
+def test_a_group_is_killed_with_its_children():
+    parent = (sys.executable, "-c", "import subprocess, sys; subprocess.run(sys.argv[1:])")
+    child = (sys.executable, "-c", "import time; print(1, flush=True); time.sleep(1000)")
+    with started(*parent, *child, stdout=subprocess.PIPE, process_group=0) as process:
+        assert process.stdout.readline().strip() == b"1"
+        processes.kill_group(process.pid)
+        assert process.stdout.read() == b""  # the child has the pipe too
+        processes.kill_group(process.pid)
