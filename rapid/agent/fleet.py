@@ -12,15 +12,14 @@ from asyncio.subprocess import PIPE, Process
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import Self
+from typing import IO, Self
 
 from rapid.agent.forking import ForkedProcess, ForkServer
 from rapid.agent.reports import Report
 from rapid.agent.sources import configures
 from rapid.errors import RapidError
+from rapid.system.processes import KILL, signal_group, suspend_group
 
-KILL: signal.Signals = getattr(signal, "SIGKILL", signal.SIGTERM)
-"""The signal that ends a process unconditionally. On Windows SIGTERM does that."""
 _ERROR_LINES = 20
 """The number of last lines of standard error that are kept for each process."""
 _LINE_LIMIT = 16 * 1024 * 1024
@@ -103,16 +102,16 @@ class AgentProcess:
         self.may_end = True
         self._signal(number)
 
+    def suspend(self) -> None:
+        """Stop it from running, with all processes that it started."""
+        self.may_end = True
+        if not self.ended:
+            suspend_group(self.process.pid)
+
     def _signal(self, number: signal.Signals) -> None:
-        if self.ended:
-            return
-        try:
-            if hasattr(os, "killpg"):
-                os.killpg(self.process.pid, number)
-            else:
-                self.process.send_signal(number)
-        except ProcessLookupError:
-            return  # it has ended, but its output was not read yet
+        # a group keeps its id while any process is in it, but Windows soon uses that of a process again
+        if not (self.ended or (sys.platform == "win32" and self.status is not None)):
+            signal_group(self.process.pid, number)
 
     def take(self, line: bytes) -> None:
         """Parse one line of its standard output. Raises ValueError when it is not a report."""
@@ -164,9 +163,13 @@ class Fleet:
         return await self.launch((sys.executable, "-m", "rapid", *arguments), environment=environment)
 
     async def launch(
-        self, command: Sequence[str], name: str | None = None, environment: Mapping[str, str] | None = None
+        self,
+        command: Sequence[str],
+        name: str | None = None,
+        environment: Mapping[str, str] | None = None,
+        log: IO[bytes] | None = None,
     ) -> AgentProcess:
-        """Start any command that prints such reports.
+        """Start any command that prints such reports. Its standard error goes to ``log``, if one is given.
 
         The process does not receive Ctrl-C, because it has its own session or, on Windows, its own process
         group. This process decides what to do with the others then.
@@ -177,7 +180,7 @@ class Fleet:
             *command,
             stdin=PIPE,
             stdout=PIPE,
-            stderr=PIPE,
+            stderr=log or PIPE,
             limit=_LINE_LIMIT,
             start_new_session=True,
             creationflags=getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0),
@@ -258,7 +261,6 @@ class Fleet:
     async def _read(self, agent: AgentProcess) -> None:
         process = agent.process
         assert process.stdout is not None, "it is a pipe"
-        assert process.stderr is not None, "it is a pipe"
         errors = asyncio.create_task(_gather(process.stderr, agent.last_words))
         try:
             async for line in process.stdout:
@@ -281,6 +283,8 @@ def named(agents: Iterable[object], most: int = 5) -> str:
     return ", ".join(names[:most]) + more
 
 
-async def _gather(stream: asyncio.StreamReader, lines: deque[str]) -> None:
+async def _gather(stream: asyncio.StreamReader | None, lines: deque[str]) -> None:
+    if stream is None:
+        return
     async for line in stream:
         lines.append(line.decode(errors="replace").rstrip())

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from dataclasses import dataclass
-from pathlib import Path
 
 from rapid.bench.addresses import PORTS
 from rapid.bench.experiments import count_victims
 from rapid.bench.layout import Layout
+from rapid.bench.machine import Machine
 from rapid.bench.peers import Peer, named
 from rapid.bench.store import Plan
 from rapid.errors import RapidError
@@ -33,16 +31,6 @@ class CapacityError(RapidError):
 
 
 @dataclass(frozen=True, slots=True)
-class Machine:
-    """The cores, the bytes of memory in total and unused, and the hard limit of a process's descriptors."""
-
-    cores: int
-    memory: int
-    available: int
-    descriptors: int
-
-
-@dataclass(frozen=True, slots=True)
 class Needs:
     """The bytes of memory, and the descriptors in all processes and in the one with the most."""
 
@@ -56,40 +44,6 @@ class Needs:
             f"{self.processes:,} processes, about {self.memory / 1e9:.2f} GB of memory and"
             f" {self.descriptors:,} descriptors, up to {self.most_descriptors:,} in one process"
         )
-
-
-def read_machine() -> Machine:
-    """Return what this process and its children may use."""
-    import resource  # absent on Windows, where reports must still work
-
-    lines = map(str.split, Path("/proc/meminfo").read_text().splitlines())
-    sizes = {name: 1024 * int(size) for name, size, *_ in lines}
-    limits = list(_read_memory_limits())
-    return Machine(
-        len(os.sched_getaffinity(0)),
-        min([sizes["MemTotal:"], *limits]),
-        min([sizes["MemAvailable:"], *limits]) + sizes["SwapFree:"],
-        resource.getrlimit(resource.RLIMIT_NOFILE)[1],
-    )
-
-
-def _read_memory_limits() -> Iterator[int]:
-    """Yield the limits of this process's control groups, as in a container."""
-    files = [Path("memory/memory.limit_in_bytes")]
-    with suppress(OSError):
-        own = Path(Path("/proc/self/cgroup").read_text().partition("0::/")[2].strip())
-        files += [folder / "memory.max" for folder in (own, *own.parents)]
-    for file in files:
-        with suppress(OSError, ValueError):  # no such controller, or no limit
-            yield int(("/sys/fs/cgroup" / file).read_text())
-
-
-def allow_all_descriptors() -> None:
-    """Raise the soft limit of descriptors to the hard one, also for the processes that this one starts."""
-    import resource
-
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def choose_layout(nodes: int, peers: Sequence[Peer], machine: Machine) -> Layout:

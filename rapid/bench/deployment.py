@@ -5,14 +5,16 @@ from __future__ import annotations
 import signal
 import sys
 from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from pathlib import Path
-from typing import Protocol
+from typing import IO, Protocol
 
 from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.bench.addresses import free_addresses
-from rapid.bench.environment import make_environment
-from rapid.bench.meter import Moment, measure
+from rapid.bench.environment import make_environment, split_variables
+from rapid.bench.machine import measure
+from rapid.bench.meter import Moment
 from rapid.bench.network import Direction, Network, inbound
 from rapid.bench.store import HostRecord
 from rapid.errors import RapidError
@@ -54,6 +56,9 @@ class Deployment(Protocol):
 
     def send(self, agents: Sequence[AgentProcess], number: signal.Signals) -> float | None:
         """Send a signal to the processes together. Return the time of the signal, or None for now."""
+
+    def suspend(self, agents: Sequence[AgentProcess]) -> float | None:
+        """Stop the processes from running, together. Return the time of that, or None for now."""
 
     def measure(self, name: str, agents: Sequence[AgentProcess], *, memory: bool) -> Moment:
         """Measure these processes and their machines. Usage is keyed by ``agent.process.pid``."""
@@ -98,12 +103,17 @@ class LocalDeployment:
     async def launch(self, command: Sequence[str], name: str, address: str, *, faulty: bool) -> AgentProcess:
         if self._source is not None:
             command = with_python(command, sys.executable, str(self._source))
-        if self._logs is not None:
-            self._logs.mkdir(parents=True, exist_ok=True)
-            log = self._logs / f"{len(self.fleet.agents)}-{name}.log".replace(":", "-")
-            command = ["sh", "-c", 'exec "$@" 2>"$0"', str(log), *command]
-        host = self._hosts.get(address)
-        return await self.fleet.launch(host.command(*command) if host else command, name, self._environment)
+        variables, command = split_variables(command)
+        if host := self._hosts.get(address):
+            command = host.command(*command)
+        with self._open_log(name) as log:
+            return await self.fleet.launch(command, name, self._environment | variables, log)
+
+    def _open_log(self, name: str) -> AbstractContextManager[IO[bytes] | None]:
+        if self._logs is None:
+            return nullcontext()
+        self._logs.mkdir(parents=True, exist_ok=True)
+        return (self._logs / f"{len(self.fleet.agents)}-{name}.log".replace(":", "-")).open("wb")
 
     def release(self, agents: Sequence[AgentProcess]) -> None:
         for agent in agents:
@@ -112,6 +122,10 @@ class LocalDeployment:
     def send(self, agents: Sequence[AgentProcess], number: signal.Signals) -> None:
         for agent in agents:
             agent.send(number)
+
+    def suspend(self, agents: Sequence[AgentProcess]) -> None:
+        for agent in agents:
+            agent.suspend()
 
     def measure(self, name: str, agents: Sequence[AgentProcess], *, memory: bool) -> Moment:
         moment = measure(name, [agent.process.pid for agent in agents], memory=memory)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
 
 from rapid.parsing import trim
 
@@ -27,6 +28,14 @@ def make_environment(*, keep_logs: bool) -> dict[str, str]:
     """Return the environment of a member on this machine."""
     ignored = list_ignored(keep_logs=keep_logs)
     return {name: value for name, value in os.environ.items() if name not in ignored}
+
+
+def split_variables(command: Sequence[str]) -> tuple[dict[str, str], Sequence[str]]:
+    """Return the variable and the command in ``env NAME=VALUE COMMAND``, because Windows has no ``env``."""
+    if command[0] != "env":
+        return {}, command
+    name, _, value = command[1].partition("=")
+    return {name: value}, command[2:]
 
 
 def find_tuning(*, keep_logs: bool) -> dict[str, str]:

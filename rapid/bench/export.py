@@ -133,6 +133,7 @@ def _describe(run: Run) -> Row:
         _TIME: time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(run.begun)),
         "command": origin.command,
         "problem": run.problem,
+        "platform": origin.platform,
     }
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import platform
+import sys
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -116,6 +117,8 @@ def processor_name() -> str:
 
 
 def _seconds(ticks: int) -> float:
+    if sys.platform == "win32":
+        raise OSError("Windows has no /proc")
     return ticks / os.sysconf("SC_CLK_TCK")
 
 

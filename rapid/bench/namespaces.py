@@ -6,6 +6,7 @@ import ctypes
 import os
 import socket
 import struct
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -70,6 +71,8 @@ def leave_network() -> str:
     Returns:
         ``OWN``, or ``SHARED`` when it is not allowed and nothing has changed.
     """
+    if sys.platform != "linux":
+        return SHARED
     # some systems let a user make the namespace and then do nothing in it, so another process tries first
     child = os.fork()
     if child == 0:
@@ -86,7 +89,9 @@ def leave_network() -> str:
 
 
 def _leave() -> None:
-    import fcntl  # absent on Windows, where reports must still work
+    if sys.platform != "linux":
+        raise OSError("network namespaces need Linux")
+    import fcntl
 
     user, group = os.geteuid(), os.getegid()
     is_root = user == 0

@@ -137,7 +137,7 @@ class Network:
 def obstacle() -> str | None:
     """Return the reason why a :class:`Network` cannot be created here, or None if it can."""
     if not sys.platform.startswith("linux"):
-        return f"network namespaces need Linux, and this is {sys.platform}"
+        return f"network namespaces need Linux, and this is {sys.platform}; use a virtual machine"
     for command, package in _COMMANDS.items():
         if shutil.which(command) is None:
             return f"the command {command} is missing: install the package {package}"

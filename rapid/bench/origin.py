@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 import platform
 import shlex
 import subprocess
@@ -16,7 +15,7 @@ from typing import NamedTuple
 
 from rapid import __version__
 from rapid.bench.checkout import ROOT, digest_sources, is_checkout
-from rapid.bench.meter import processor_name
+from rapid.bench.machine import describe_machine
 from rapid.settings import Settings
 
 _LIBRARIES = ("grpcio", "protobuf", "structlog", "uvloop", "xxhash")
@@ -77,6 +76,8 @@ class Origin:
     side: str = ""
     """``BEFORE`` or ``AFTER`` if this version ran in turn with another, whose ``code`` is ``other_code``."""
     other_code: str = ""
+    platform: str = "Linux"
+    """The system, whose version is ``kernel``. Formats 1 to 5 were written only on Linux."""
 
     def find_circumstances(self, slow: float) -> Circumstances:
         """Return the conditions, apart from the code, of a run whose timers are slowed by this factor."""
@@ -92,7 +93,7 @@ class Origin:
     @property
     def machine(self) -> str:
         """A description of the machine in one line."""
-        return f"{self.cpu}, {self.cores} cores, {self.memory / 2**30:.0f} GiB, Linux {self.kernel}"
+        return f"{self.cpu}, {self.cores} cores, {self.memory / 2**30:.0f} GiB, {self.platform} {self.kernel}"
 
 
 def origin(network: str) -> Origin:
@@ -103,10 +104,7 @@ def origin(network: str) -> Origin:
         command=shlex.join(["rapid", *sys.argv[1:]]),
         code=code,
         dirty=dirty,
-        cpu=processor_name(),
-        cores=len(os.sched_getaffinity(0)),
-        memory=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
-        kernel=platform.release(),
+        **describe_machine()._asdict(),
         python=f"{platform.python_implementation()} {platform.python_version()}",
         libraries=json.dumps({name: found for name in _LIBRARIES if (found := _installed(name))}),
         settings=json.dumps(asdict(Settings.lan())),

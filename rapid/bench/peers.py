@@ -12,6 +12,7 @@ from pathlib import Path
 
 from rapid import __version__
 from rapid.bench.checkout import PEER_SOURCES, ROOT, is_checkout
+from rapid.bench.environment import split_variables
 from rapid.bench.progress import Progress
 
 BUILT = PEER_SOURCES / ".build"
@@ -156,10 +157,14 @@ def build_environment() -> dict[str, str]:
 
 
 def _build(peer: Peer) -> str | None:
+    if sys.platform == "win32" and not peer.module:
+        return "its build script needs a POSIX shell; use WSL, or the peers rapid and rapid-embedded"
     if not peer.module and not is_checkout():
         return NEEDS_CHECKOUT
-    command = peer.build_command()
-    done = subprocess.run(command, capture_output=True, text=True, env=build_environment(), check=False)
+    variables, command = split_variables(peer.build_command())
+    done = subprocess.run(
+        command, capture_output=True, text=True, env=build_environment() | variables, check=False
+    )
     if done.returncode == 0:
         return None
     errors = [line.strip() for line in done.stderr.splitlines() if line.strip()] or ["no error message"]

@@ -275,10 +275,8 @@ def _memory(run: Run, moment: Moment) -> Values:
     if not moment.memory:
         return {}
     resident, proportional = zip(*moment.memory.values(), strict=True)
-    return {
-        "rss_mb": sum(resident) / run.nodes / 1e6,
-        "pss_mb": sum(proportional) / run.nodes / 1e6,
-    }
+    found = {"rss_mb": resident, "pss_mb": proportional}
+    return {name: sum(sizes) / run.nodes / 1e6 for name, sizes in found.items() if None not in sizes}
 
 
 def measure_others(run: Run) -> float | None:
@@ -305,6 +303,8 @@ def _others(run: Run, begin: str, end: str) -> Values:
     moments = _between(run, begin, end)
     first, last = moments[0], moments[-1]
     if first.busy is None or last.busy is None or first.own is None or last.own is None:
+        return {}
+    if last.at == first.at:  # the clock of Windows advances in steps of 16 ms
         return {}
     foreign = last.busy - first.busy - (last.own - first.own) - cpu_seconds(run, begin, end)
     seconds = (last.at - first.at) * run.origin.cores

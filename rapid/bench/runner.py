@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -15,7 +16,7 @@ from rapid.agent.reports import Report
 from rapid.bench import simulated
 from rapid.bench.deployment import HostError
 from rapid.bench.embedded.settings import describe_member, slow_settings
-from rapid.bench.experiments import EXPERIMENTS, NOISE
+from rapid.bench.experiments import EXPERIMENTS, NOISE, list_phases
 from rapid.bench.group_trial import GroupTrial
 from rapid.bench.origin import BEFORE, LIMIT, Origin
 from rapid.bench.peers import named
@@ -132,6 +133,8 @@ def _execute(
         problem = f"no network to break: {testbed.fault_obstacle}"
     if problem is None and plan.experiment in NOISE and not isinstance(testbed, LocalTestbed):
         problem = "loss on all links needs one machine: run it without --inventory"
+    if sys.platform == "win32" and "churn" in list_phases(plan.experiment):
+        problem = "Windows has no SIGTERM at which a member could leave; run crash or lifecycle, or use WSL"
     if problem is not None:
         store.end(store.begin(session, plan), MISSING, problem)
         return MISSING, problem

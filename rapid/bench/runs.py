@@ -49,7 +49,7 @@ class Moment:
     busy: float | None
     own: float | None
     cpu: dict[int, float]
-    memory: dict[int, tuple[int, int]]
+    memory: dict[int, tuple[int, int | None]]
 
 
 @dataclass(frozen=True, slots=True)

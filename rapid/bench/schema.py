@@ -139,5 +139,11 @@ alter table runs add column changes text not null default '{}' /* JSON: the sett
 alter table runs add column settings text /* JSON: as the members reported them; null if they did not */;
 alter table runs add column sources text /* digest of the package that the members reported */;
 """
-MIGRATIONS = (_TO_FORMAT_2, _TO_FORMAT_3, _TO_FORMAT_4, _TO_FORMAT_5)
+_TO_FORMAT_6 = """
+pragma user_version = 6;
+
+-- On other systems than Linux, samples have no pss, and moments have no bytes or packets.
+alter table sessions add column platform text not null default 'Linux' /* kernel is its version */;
+"""
+MIGRATIONS = (_TO_FORMAT_2, _TO_FORMAT_3, _TO_FORMAT_4, _TO_FORMAT_5, _TO_FORMAT_6)
 FORMAT = 1 + len(MIGRATIONS)

@@ -22,6 +22,8 @@ from rapid.bench.network import Network, obstacle
 from rapid.bench.origin import AFTER, BEFORE, Origin, origin
 from rapid.bench.peers import Peer, build
 from rapid.bench.progress import Progress
+from rapid.errors import RapidError
+from rapid.system import name_system
 
 
 class Testbed(Protocol):
@@ -106,6 +108,8 @@ def open_testbed(
     of this package run that version. With ``keep_logs``, this machine writes to ``logs`` too.
     """
     if inventory is not None:
+        if sys.platform != "linux":
+            raise RapidError(f"--inventory needs Linux, not {name_system()}; run it on one of the hosts")
         from rapid.bench.hosts.playbook import require_ansible
 
         require_ansible()
@@ -119,7 +123,9 @@ def open_testbed(
         missing = build(peers, progress)
     # only builds need the internet; no thread may run yet, not even that of a progress bar
     network = leave_network()
-    if network == SHARED:
+    if sys.platform != "linux":
+        print(f"rapid bench: bytes, packets and PSS are not measured on {name_system()}", file=sys.stderr)
+    elif network == SHARED:
         print(
             "rapid bench: bytes and packets include those of other programs on lo, since this user may"
             " not create a network namespace; root may",

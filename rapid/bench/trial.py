@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import random
-import signal
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
-from rapid.agent.fleet import KILL, AgentProcess
+from rapid.agent.fleet import AgentProcess
 from rapid.agent.reports import Report
 from rapid.bench.deployment import Deployment
 from rapid.bench.meter import Moment
@@ -18,6 +17,7 @@ from rapid.bench.network import Direction
 from rapid.bench.peers import named
 from rapid.bench.progress import Progress
 from rapid.bench.store import Plan, Process
+from rapid.system.processes import KILL
 
 _PROGRESS_INTERVAL = 0.25
 """Seconds between progress updates."""
@@ -242,11 +242,11 @@ class Trial:
 
     def kill(self, agents: Sequence[AgentProcess]) -> None:
         """Send SIGKILL to these members, at the last recorded moment."""
-        self._end_together(agents, KILL)
+        self._end_together(agents, lambda: self.deployment.send(agents, KILL))
 
     def freeze(self, agents: Sequence[AgentProcess]) -> None:
-        """Like :meth:`kill`, with SIGSTOP. The members stop answering, but connections are not refused."""
-        self._end_together(agents, signal.SIGSTOP)
+        """Like :meth:`kill`, but suspend them. They stop answering, but connections are not refused."""
+        self._end_together(agents, lambda: self.deployment.suspend(agents))
 
     async def stop(self, agent: AgentProcess) -> None:
         """Make a member leave as its library does it, and wait until its process has ended."""
@@ -278,9 +278,9 @@ class Trial:
         self._participants.append(Participant(agent, role, started))
         return agent
 
-    def _end_together(self, agents: Sequence[AgentProcess], number: signal.Signals) -> None:
+    def _end_together(self, agents: Sequence[AgentProcess], end: Callable[[], float | None]) -> None:
         now = time.time()
-        at = self.deployment.send(agents, number)
+        at = end()
         self._mark_ended(agents, at or now)
         self._postpone_moment(at)
 

@@ -20,6 +20,7 @@ from rapid.bench.commit import Export, export
 from rapid.bench.environment import LOG_LEVEL, list_ignored
 from rapid.bench.experiments import ANY_LAYOUT, COLD, EXPERIMENTS, FORMING, GROUPS
 from rapid.bench.layout import Layout
+from rapid.bench.machine import Machine, read_machine
 from rapid.bench.matrix import PAUSES, Matrix
 from rapid.bench.origin import LIMIT
 from rapid.bench.overview import format_results, warn_of_others
@@ -33,6 +34,7 @@ from rapid.bench.testbed import LocalTestbed, Testbed, open_testbed
 from rapid.bench.virtual import MODELS
 from rapid.errors import RapidError
 from rapid.parsing import duration, split_list
+from rapid.system.processes import allow_all_descriptors
 
 FILE = Path("bench.sqlite")
 
@@ -207,21 +209,17 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace) -> int:
-    if not sys.platform.startswith("linux"):
-        raise RapidError(
-            f"'run' needs Linux, because it measures processes through /proc; this is {sys.platform}"
-        )
-    machine = capacity.read_machine()
+    machine = read_machine()
     asked = _plan(args, machine)
     if args.inventory is None:
         real = (plan for plan in asked.plans() if any(plan.system == peer.name for peer in args.peers))
         for line in dict.fromkeys(capacity.require_room(plan, machine) for plan in real):
             show(line, sys.stderr)
-        capacity.allow_all_descriptors()
+        allow_all_descriptors()
     _warn_of_surroundings(args)
     for warning in asked.list_warnings():
         _warn(warning)
-    for number in (signal.SIGTERM, signal.SIGHUP):
+    for number in (signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)):
         # handled like Ctrl-C, after which the current run is stored
         signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
     with ExitStack() as stack:
@@ -262,7 +260,7 @@ def _run(args: argparse.Namespace) -> int:
     return 1 if failed else 0
 
 
-def _plan(args: argparse.Namespace, machine: capacity.Machine) -> Matrix:
+def _plan(args: argparse.Namespace, machine: Machine) -> Matrix:
     """Return the runs that the options ask for. Raises RapidError if options contradict each other."""
     names = _experiments(args.experiments, cold=args.cold)
     given = ("settle", "window", "fraction", "restarts", "fault", "period")
@@ -345,7 +343,7 @@ def _pair(testbed: Testbed, against: Export, store: Store) -> Baseline:
 
 
 def _choose_layout(
-    args: argparse.Namespace, experiments: Sequence[str], nodes: int, machine: capacity.Machine
+    args: argparse.Namespace, experiments: Sequence[str], nodes: int, machine: Machine
 ) -> Layout:
     """Return the layout of one size. Raises RapidError if the options ask for one that is not possible."""
     obstacles = [

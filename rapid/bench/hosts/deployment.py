@@ -155,6 +155,9 @@ class RemoteDeployment:
             agent.may_end = True
         return self._schedule("signal", agents, number=int(number))
 
+    def suspend(self, agents: Sequence[AgentProcess]) -> float:
+        return self.send(agents, signal.SIGSTOP)
+
     def measure(self, name: str, agents: Sequence[AgentProcess], *, memory: bool) -> Moment:
         keys = self._keys_by_host(agents)
         replies = gather(host.link.request("measure", keys=keys[host], memory=memory) for host in self._hosts)
