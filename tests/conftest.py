@@ -16,7 +16,12 @@ from rapid.log import LOGGER, log
 from tests.support.waiting import wait_until
 from tests.transport.names import Names
 
-pytest_plugins = ["rapid.testing.fixtures", "tests.support.parts", "tests.support.requirements"]
+pytest_plugins = [
+    "rapid.testing.fixtures",
+    "tests.support.parts",
+    "tests.support.requirements",
+    "tests.platforms.selection",
+]
 
 # with Python's default, garbage collection takes a quarter of the time that pytest needs to find the tests
 gc.set_threshold(50_000)

@@ -4,7 +4,6 @@ They lie below the range from which the system chooses for port 0 and for outgoi
 with the same number marks each one as taken for all other test processes.
 """
 
-import os
 import socket
 from collections import deque
 from random import SystemRandom
@@ -24,7 +23,7 @@ def free_port():
                 continue
             _marks.append(mark.detach())
         if len(_marks) > _MOST_MARKS:
-            os.close(_marks.popleft())
+            socket.close(_marks.popleft())
         return port
     raise AssertionError(f"found no free port in {PORTS}")
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-import signal
 import subprocess
 import sys
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -105,5 +104,5 @@ class Programs(list):
 
     def close(self):
         for program in self:
-            program.send_signal(signal.SIGKILL)
+            program.kill()
             program.wait()

@@ -5,6 +5,8 @@ from importlib.util import find_spec
 
 import pytest
 
+from rapid.system import name_system
+
 WHEELS_END = {"ortools": (3, 15), "grpc_tools": (3, 15)}
 """The first Python for which ``pyproject.toml`` leaves out a package. Elsewhere its absence is a failure."""
 
@@ -56,7 +58,7 @@ pytest_runtest_setup = pytest_runtest_call
 
 
 def pytest_collection_modifyitems(items):
-    if sys.platform != "linux":
+    if name_system() != "Linux":
         for item in items:
             if item.get_closest_marker("linux"):
                 item.add_marker(pytest.mark.skip(reason="needs Linux"))

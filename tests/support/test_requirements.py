@@ -22,11 +22,11 @@ def test_linux(): assert False
 """,
 }
 PROGRAM = """
-import sys, types, pytest
+import sys, pytest
 from tests.support import requirements
 
 requirements.WHEELS_END |= {"absent": (3, 11), "forgotten": (3, 99)}
-requirements.sys = types.SimpleNamespace(platform="darwin", version_info=sys.version_info)
+requirements.name_system = lambda: "macOS"
 pytest.main(["-rsf", "-c", "/dev/null", "--rootdir", sys.argv[1], sys.argv[1]], [requirements])
 """
 
