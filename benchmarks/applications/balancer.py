@@ -9,8 +9,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
-import os
-import signal
 import sys
 import tempfile
 from collections.abc import Collection
@@ -23,6 +21,7 @@ from benchmarks.peers.contract import exit_with_stdin, report
 from examples.service_discovery.balancer import Balancer, follow
 from examples.service_discovery.nginx import Nginx, NoNginx
 from rapid.bench.peers import named
+from rapid.system.unix import os, signal
 
 HTTP = "127.0.0.2"
 """Backends serve at this address of the machine, each at its member's port."""

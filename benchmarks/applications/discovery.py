@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import random
-import signal
 import sys
 import time
 from collections.abc import Iterator
@@ -27,6 +26,7 @@ from rapid.bench.deployment import AT_ONCE
 from rapid.bench.peers import Peer, build, named
 from rapid.bench.progress import Progress
 from rapid.parsing import duration
+from rapid.system.unix import signal
 
 LIMIT = 120.0
 """The timeout of each step, in seconds."""

@@ -8,12 +8,12 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
-import signal
 from collections import Counter
 from collections.abc import Awaitable, Callable
 
 import rapid
 from benchmarks.peers.contract import exit_with_stdin, report
+from rapid.system.unix import signal
 
 DRAINING = {"weight": "0"}
 

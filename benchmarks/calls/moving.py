@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import signal
 import time
 from collections.abc import Awaitable, Callable, Iterator
 
@@ -16,6 +15,7 @@ from benchmarks.calls.launch import launch
 from benchmarks.output import Result, record, summarize_times
 from rapid.agent.fleet import Fleet
 from rapid.parsing import duration
+from rapid.system.unix import signal
 
 BATCH = 8
 """Members that start at once."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
+import mmap
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,7 +19,7 @@ SAMPLES = 10
 
 def resident_megabytes(member: AgentProcess) -> float:
     pages = int(Path(f"/proc/{member.process.pid}/statm").read_text().split()[1])
-    return pages * os.sysconf("SC_PAGE_SIZE") / 1e6
+    return pages * mmap.PAGESIZE / 1e6
 
 
 def outcomes(callers: list[AgentProcess]) -> Counter[str]:

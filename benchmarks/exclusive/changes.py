@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import random
-import signal
 import sys
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator
@@ -23,6 +22,7 @@ from benchmarks.output import Result, record, summarize_times
 from rapid.bench.addresses import free_addresses
 from rapid.parsing import duration
 from rapid.runtime.services.clock import clock
+from rapid.system.unix import signal
 
 WITHIN = 60.0
 STEP = 0.1

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import signal
 import sys
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -28,6 +27,7 @@ from rapid.bench.peers import BUILT, build, named
 from rapid.bench.progress import Progress
 from rapid.parsing import duration
 from rapid.runtime.services.clock import clock
+from rapid.system.unix import signal
 
 PORT = 7400
 WITHIN = 60.0

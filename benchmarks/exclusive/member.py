@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import signal
 import sys
 from collections.abc import Iterable
 from contextlib import AsyncExitStack
@@ -20,6 +19,7 @@ from benchmarks.exclusive.record import JOB, STEP, Writer
 from benchmarks.peers.contract import exit_with_stdin, report
 from rapid.agent.values import BASES
 from rapid.runtime.services.clock import clock
+from rapid.system.unix import signal
 from rapid.views.hashing import RingKey
 
 DRAINING = {"weight": "0"}

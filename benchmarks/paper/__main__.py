@@ -8,7 +8,6 @@ from __future__ import annotations
 import argparse
 import math
 import shutil
-import signal
 import sys
 import time
 from collections.abc import Sequence
@@ -26,6 +25,7 @@ from rapid.bench.origin import Origin, origin
 from rapid.bench.peers import named
 from rapid.bench.progress import Progress
 from rapid.errors import RapidError
+from rapid.system.unix import signal
 
 PAGES = (ROOT / "docs" / "performance.md", ROOT / "README.md")
 _CONDITIONS = ("code", "machine", "python")

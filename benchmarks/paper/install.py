@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import sys
@@ -14,6 +13,7 @@ from benchmarks.paper.plan import CALLS_PYTHON, OURS
 from rapid.bench.checkout import PEER_SOURCES, ROOT
 from rapid.bench.peers import BUILT, build, named
 from rapid.bench.progress import Progress
+from rapid.system.unix import os
 
 _NETWORKS = {"ip": "iproute2", "nft": "nftables"}
 _PROGRAMS = {

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import signal
 import subprocess
 import time
 from contextlib import suppress
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from rapid.bench.network import Network
+from rapid.system.unix import signal
 
 SCRIPT = Path(__file__).parents[2] / "examples" / "train.py"
 ENVIRONMENT = {

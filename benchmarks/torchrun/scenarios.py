@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Callable
 from math import inf
 from typing import NamedTuple
 
 from benchmarks.torchrun.job import Job
 from rapid.bench.network import between
+from rapid.system.unix import signal
 
 
 class Scenario(NamedTuple):

@@ -42,6 +42,8 @@ Line = tuple[tuple[str, str], ...]
 
 def record(command: list[str]) -> Iterator[tuple[float, str]]:
     """What the command writes to a terminal, each piece with its time in seconds."""
+    if sys.platform == "win32":
+        raise OSError("a recording needs a terminal of Unix")
     process, terminal = pty.fork()
     if process == 0:
         os.environ["TERM"] = "xterm-256color"

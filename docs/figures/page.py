@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import io
-import os
 import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -21,6 +20,7 @@ from playwright.async_api import async_playwright
 
 from rapid.detection.alert import AlertReason
 from rapid.overlay.member import Member
+from rapid.system.unix import os
 from tests.agent.stub import CLUSTER, Stub, at, member
 
 if TYPE_CHECKING:

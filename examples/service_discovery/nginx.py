@@ -6,6 +6,7 @@ import asyncio
 import os
 import shutil
 import signal
+import sys
 from collections.abc import Collection
 from pathlib import Path
 from types import TracebackType
@@ -78,6 +79,8 @@ class Nginx:
         new = self._directory / "backends.new"
         new.write_text(upstreams(backends))
         new.replace(self._directory / "backends.conf")
+        if sys.platform == "win32":
+            raise OSError("this example needs Unix, where a signal reloads nginx")
         self._process.send_signal(signal.SIGHUP)
 
     async def __aenter__(self) -> Self:

@@ -9,11 +9,12 @@ import asyncio
 import errno
 import json
 import os
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+
+from rapid.system.unix import socket
 
 _UNKNOWN_STATUS = 255
 """The exit status of a process whose fork server ended first."""

@@ -85,8 +85,10 @@ def outlast_other_processes() -> None:
     When PID 1 exits, the kernel kills all others. One of them may be the ``preStop`` hook that has just asked
     this agent to leave, and Kubernetes would report that hook as failed.
     """
+    if sys.platform == "win32":
+        return
     deadline = time.monotonic() + LINGER
-    while sys.platform != "win32" and os.getpid() == 1 and time.monotonic() < deadline:
+    while os.getpid() == 1 and time.monotonic() < deadline:
         with suppress(ChildProcessError):
             os.waitpid(-1, os.WNOHANG)
         try:

@@ -12,10 +12,7 @@ from __future__ import annotations
 
 import gc
 import json
-import os
 import select
-import signal
-import socket
 import sys
 from contextlib import suppress
 from importlib import import_module
@@ -23,6 +20,7 @@ from importlib import import_module
 from rapid.cli import entry
 from rapid.cli.agent import FEWER_THREADS
 from rapid.preloading import preload
+from rapid.system.unix import os, signal, socket
 
 
 def main() -> None:
@@ -59,7 +57,7 @@ def _serve() -> list[int]:
         if not descriptors:
             os.kill(pid, signal.SIGKILL)
             os.waitpid(pid, 0)
-    return descriptors
+    return list(descriptors)
 
 
 def _fork(descriptors: list[int], controls: dict[int, int]) -> bool:

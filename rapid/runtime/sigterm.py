@@ -11,10 +11,9 @@ again, and only a wrapper of ``signal.signal`` can act between those two steps.
 
 from __future__ import annotations
 
-import faulthandler
 import logging
 import os
-import signal
+import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -27,6 +26,7 @@ from rapid.concurrency.originals import RLock, sleep
 from rapid.concurrency.threads import start_thread, start_timer
 from rapid.concurrency.waiting import Event, wait_for_all
 from rapid.log import flush, log
+from rapid.system.unix import faulthandler, signal
 
 SIGTERM = signal.SIGTERM
 PING_TIMEOUT = 0.5
@@ -60,7 +60,8 @@ class _Watch:
 
     def __init__(self) -> None:
         self.reader, self.writer = os.pipe()
-        os.set_blocking(self.writer, False)
+        if sys.platform != "win32":
+            os.set_blocking(self.writer, False)
         try:
             self.thread = start_thread(self._wait, "rapid sigterm")
         except RuntimeError:

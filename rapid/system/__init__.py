@@ -1,8 +1,7 @@
 """What differs between Linux, macOS and Windows in files, their locks and processes.
 
-Elsewhere, a module that serves only some systems says so below its imports, with an assertion such as
-``assert sys.platform != "win32" or not TYPE_CHECKING``. It can be imported everywhere, but mypy finds each
-use of it that another system could reach.
+The other such places are ``runtime/gil/`` and ``runtime/sigterm.py``, ``concurrency/`` for loops and waits,
+and ``bench/machine.py`` for measurements. Code that needs Unix imports from :mod:`.unix`.
 """
 
 import sys

@@ -81,6 +81,8 @@ def main() -> None:
         begin(options)
         join(cluster, [seed for seed in options.seed if seed != options.listen])
         while True:
+            if sys.platform == "win32":
+                raise OSError("this peer needs Unix")
             signal.pause()
 
 

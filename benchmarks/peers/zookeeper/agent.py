@@ -7,6 +7,7 @@ A member is an ephemeral node, and the view is the list of these nodes. ``--seed
 from __future__ import annotations
 
 import signal
+import sys
 
 from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import NodeExistsError, NoNodeError
@@ -72,6 +73,8 @@ def main() -> None:
 
         client.ChildrenWatch(MEMBERS, changed)
         while True:
+            if sys.platform == "win32":
+                raise OSError("this peer needs Unix")
             signal.pause()
     finally:
         # closes the session, and the node goes with it

@@ -6,6 +6,7 @@ It stops as soon as its client is not connected, which kazoo's documentation rec
 from __future__ import annotations
 
 import argparse
+import sys
 import threading
 import time
 from functools import partial
@@ -31,6 +32,8 @@ def main() -> None:
     options = parser.parse_args()
     exit_on_signals()
     exit_with_stdin()
+    if sys.platform != "linux":
+        raise OSError("the clock of the records needs Linux")
     writer = Writer(options.record, partial(time.clock_gettime, time.CLOCK_BOOTTIME))
     connected = threading.Event()
 

@@ -9,10 +9,7 @@ from __future__ import annotations
 
 import ctypes
 import json
-import os
 import select
-import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -23,13 +20,13 @@ from typing import Any
 
 from rapid.agent.command.supervisor_signals import SupervisorSignals, read_parent
 from rapid.runtime.services.clock import clock
+from rapid.system.unix import os, signal, socket
 
 LONGEST_WAIT = 0.05
 """Seconds between two readings of the clock, which also counts the time that the machine is suspended."""
 RELAY_DELAY = 0.1
 """Seconds that a relayed signal waits: systemd signals the main process first, and then all others."""
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
-IS_LINUX = sys.platform == "linux"
 
 
 class Guard:
@@ -172,16 +169,16 @@ def _wake_at_signals() -> int:
     os.set_blocking(writable, False)
     signal.set_wakeup_fd(writable, warn_on_full_buffer=False)
     signal.signal(signal.SIGCHLD, lambda *_: None)
-    return readable
+    return int(readable)
 
 
 def _spawn(
     command: list[str], environment: dict[str, str], unblock: Callable[[], None]
 ) -> subprocess.Popen[bytes]:
     """Start the command in a process group of its own. On Linux it cannot outlive the guard."""
-    if not IS_LINUX:
+    if sys.platform != "linux":
         return subprocess.Popen(command, env=environment, process_group=0)
-    import fcntl  # Windows has none, and all modules must be importable there
+    import fcntl
 
     prctl = ctypes.CDLL(None).prctl
     prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)

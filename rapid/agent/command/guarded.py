@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
-import signal
 import socket
 import subprocess
 import sys
@@ -13,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from rapid.runtime.services.clock import clock
+from rapid.system.unix import os, signal
 
 TERMINATE_BEFORE = 0.1
 """The part of a lease before its end at which the command gets SIGTERM. Renewals come earlier."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from rapid.agent.command.guarded import TERMINATE_BEFORE, GuardedCommand
 from rapid.runtime.services import services_of
+from rapid.system.unix import signal
 from rapid.work.shards import shards
 from rapid.work.singleton import singleton
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import signal
 import sys
 from contextlib import suppress
 from math import inf
 from pathlib import Path
 
 from rapid.runtime.services.clock import clock
+from rapid.system.unix import signal
 
 SURVIVED = ("SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 MEMORY = 5.0

@@ -7,7 +7,6 @@ folder for each peer), and ``java`` if a peer needs it and the host has none.
 from __future__ import annotations
 
 import io
-import os
 import re
 import shutil
 import subprocess
@@ -24,6 +23,7 @@ from rapid.bench.deployment import with_python
 from rapid.bench.hosts.wheels import Platform, library_files, runtime_libraries
 from rapid.bench.peers import BUILT, Peer
 from rapid.errors import RapidError
+from rapid.system.unix import os
 
 PLACEHOLDER = "@SOFTWARE@"
 """Stands in launchers for the directory into which the host unpacks the archive."""

@@ -6,7 +6,6 @@ import asyncio
 import itertools
 import json
 import os
-import signal
 import time
 from asyncio.subprocess import Process
 from collections.abc import Callable, Sequence
@@ -26,6 +25,7 @@ from rapid.bench.hosts.remote.machine import Facts, describe
 from rapid.bench.meter import Moment, Traffic, Usage
 from rapid.bench.network import Direction
 from rapid.bench.store import HostRecord
+from rapid.system.unix import signal
 
 _NOTICE = 0.1
 """Seconds by which a joint action is announced in advance, in addition to the longest round trip."""

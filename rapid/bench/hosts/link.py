@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import json
 import os
-import select
 import shlex
 import subprocess
 import tempfile
@@ -21,10 +20,12 @@ from typing import Any, NamedTuple
 from rapid.bench.deployment import HostError
 from rapid.bench.hosts.inventory import Login
 from rapid.bench.hosts.remote.worker import HEARTBEAT, PREFIX
+from rapid.system.unix import select
 
 SILENCE = 15.0
 """A host counts as lost after this many seconds without a sign of life."""
 WORKER_MODULES = (
+    "rapid.system.unix",
     "rapid.bench.addresses",
     "rapid.bench.meter",
     *(f"rapid.bench.hosts.remote.{name}" for name in ("packet_filter", "workspace", "machine", "members")),

@@ -11,12 +11,15 @@ import threading
 from collections import deque
 from contextlib import suppress
 from math import inf
-from typing import NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from rapid.concurrency.originals import monotonic
 
-with suppress(ImportError):  # Windows, where no meter is made
-    import resource
+if TYPE_CHECKING and sys.platform != "linux":  # where no meter is made
+    resource: Any
+else:
+    with suppress(ImportError):
+        import resource
 
 STALL = 0.05
 """The shortest delay, in seconds, that is recorded as a stall."""

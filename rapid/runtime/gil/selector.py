@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import sys
 from functools import cache
@@ -14,6 +13,7 @@ from rapid.concurrency.originals import monotonic, selectors, sleep
 from rapid.log import log
 from rapid.runtime.gil.meter import STALL, STRAY_WAKEUPS, Meter
 from rapid.runtime.gil.patience import Patience
+from rapid.system.unix import os
 
 REVIEW = 10.0
 """Seconds after a stall at which the starvation is over, unless most wake-ups have still had to wait."""

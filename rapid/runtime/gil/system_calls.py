@@ -9,11 +9,15 @@ from __future__ import annotations
 import ctypes
 import os
 import socket
+import sys
 from collections.abc import Mapping
 from selectors import EVENT_READ, EVENT_WRITE, SelectorKey
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from rapid.concurrency.originals import select
+if TYPE_CHECKING and sys.platform == "win32":  # where this module is not imported
+    select: Any
+else:
+    from rapid.concurrency.originals import select
 
 _libc = ctypes.PyDLL(None, use_errno=True)
 _poll, _recv, _prctl = _libc.ppoll, _libc.recv, _libc.prctl

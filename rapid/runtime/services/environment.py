@@ -6,6 +6,7 @@ and a context variable tells which one the running code belongs to.
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -34,6 +35,8 @@ class LibraryLoop(Protocol):
 
 def _of_this_system() -> Callable[[], float]:
     time = originals.time
+    if sys.platform == "win32":
+        return time.monotonic
     # on Linux CLOCK_MONOTONIC stands still during a suspension, on macOS time.monotonic() does
     number = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
     return time.monotonic if number is None else partial(time.clock_gettime, number)

@@ -40,6 +40,8 @@ class Facts(TypedDict):
 
 def describe() -> Facts:
     """Return the properties of this machine."""
+    if sys.platform != "linux":
+        raise OSError("a host needs Linux")
     boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     library, version = platform.libc_ver()
     session = os.environ.get("SSH_CONNECTION", "").split()
@@ -78,7 +80,9 @@ def sent_traffic(address: str) -> Traffic:
 
 
 def _interface_address(name: str) -> str | None:
-    import fcntl  # absent on Windows, where all modules must be importable
+    if sys.platform != "linux":
+        raise OSError("a host needs Linux")
+    import fcntl
 
     with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         return socket.inet_ntoa(fcntl.ioctl(probe, _SIOCGIFADDR, struct.pack("40s", name.encode()))[20:24])

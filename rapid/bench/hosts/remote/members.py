@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
-import signal
 import subprocess
 import threading
 import time
@@ -16,6 +14,7 @@ from typing import Any
 
 from rapid.bench.hosts.remote.packet_filter import PacketFilter
 from rapid.bench.hosts.remote.workspace import Workspace
+from rapid.system.unix import os, signal
 
 _UNUSED_FIELDS = ("joined", "updated", "view")
 """Fields of a report that no result needs. With them, N members would send N times N addresses."""

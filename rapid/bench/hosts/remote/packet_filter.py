@@ -6,10 +6,11 @@ return an error to the sender, so outgoing packets are diverted to this host its
 
 from __future__ import annotations
 
-import os
 import random
 import shutil
 import subprocess
+
+from rapid.system.unix import os
 
 _GROUPS = range(0x7100_0000, 0x7200_0000)
 """Group ids that no account uses."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import socket
 import sys
 import threading
@@ -24,6 +23,7 @@ from rapid.bench.hosts.remote.members import Members
 from rapid.bench.hosts.remote.packet_filter import PacketFilter
 from rapid.bench.hosts.remote.workspace import Workspace
 from rapid.bench.meter import measure
+from rapid.system.unix import signal
 
 HEARTBEAT = 1.0
 """Seconds between the signs of life that each side sends."""
@@ -41,6 +41,7 @@ class Worker:
 
     def __init__(self) -> None:
         self.workspace: Workspace | None = None
+        self._space: Workspace
         self._address = ""
         self._listener = socket.socket()
 
@@ -157,7 +158,9 @@ def send(**message: object) -> None:
 
 def main() -> None:
     """Serve requests until the input ends, the lease expires or a signal arrives. Then clean up."""
-    import resource  # absent on Windows, where all modules must be importable
+    if sys.platform != "linux":
+        raise OSError("a host needs Linux")
+    import resource
 
     os.umask(0o022)
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import shutil
-import signal
 import subprocess
 import sys
 import tarfile
@@ -14,6 +12,7 @@ from pathlib import Path
 from typing import IO, Literal
 
 from rapid.bench.hosts.remote.packet_filter import remove_table
+from rapid.system.unix import os, signal
 
 SHELL = "sh"
 """The shell of Ansible's commands, a link in the workspace.
@@ -145,7 +144,9 @@ def _link_interpreter(environment: Path) -> None:
 
 def _acquire(lock: IO[str]) -> None:
     """Lock the file until it is closed. Raises OSError if another process has locked it."""
-    import fcntl  # absent on Windows, where all modules must be importable
+    if sys.platform != "linux":
+        raise OSError("a host needs Linux")
+    import fcntl
 
     fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
