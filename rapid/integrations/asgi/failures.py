@@ -95,22 +95,37 @@ def report(error: BaseException, scope: Scope) -> None:
     If both write to the same place, it appears there once.
     """
     method, path = scope.get("method", "GET"), scope["path"][:200]
-    server = next((one for one in map(logging.getLogger, _SERVER_LOGGERS) if _list_outputs(one)), None)
-    outputs = (_list_outputs(LOGGER) or {_CONSOLE}) if log.is_configured else set()  # structlog prints
+    # the logger of a server that does not run has the root's handlers too
+    loggers = sorted(map(logging.getLogger, _SERVER_LOGGERS), key=lambda one: one.level == logging.NOTSET)
+    server = next(filter(_list_outputs, loggers), None)
     # the server's comes first, so that the context of the queued record shows the exception as reported
-    if server is not None and outputs.isdisjoint(_list_outputs(server)):
-        server.error("a forwarded request failed method=%r path=%r", method, path, exc_info=error)
+    if server is not None:
+        _report_to_server(server, error, method, path)
     if server is None or log.is_configured:
         log.report(logging.ERROR, "a forwarded request failed", method=method, path=path, exc_info=error)
 
 
-def _list_outputs(logger: logging.Logger | None) -> set[object]:
-    """Return the console and the other handlers to which a logger writes."""
-    found: set[object] = set()
+def _report_to_server(server: logging.Logger, error: BaseException, method: str, path: str) -> None:
+    """Log an exception to those outputs of the server that the library's log lacks."""
+    text, outputs = "a forwarded request failed method=%r path=%r", _list_outputs(server)
+    covered = (set(_list_outputs(LOGGER)) or {_CONSOLE}) if log.is_configured else set()  # structlog prints
+    if covered.isdisjoint(outputs):
+        server.error(text, method, path, exc_info=error)
+    elif server.isEnabledFor(logging.ERROR):  # Hypercorn has a console, and the root's handlers too
+        exc_info = type(error), error, error.__traceback__
+        record = server.makeRecord(server.name, logging.ERROR, __file__, 0, text, (method, path), exc_info)
+        for output, handler in outputs.items():
+            if output not in covered and handler.level <= logging.ERROR and server.filter(record):
+                handler.handle(record)
+
+
+def _list_outputs(logger: logging.Logger | None) -> dict[object, logging.Handler]:
+    """Return the console and the other handlers to which a logger writes, each with its handler."""
+    found: dict[object, logging.Handler] = {}
     while logger is not None:
         for handler in logger.handlers:
             if not isinstance(handler, logging.NullHandler):
                 is_console = getattr(handler, "stream", None) in (sys.stdout, sys.stderr)
-                found.add(_CONSOLE if is_console else handler)
+                found.setdefault(_CONSOLE if is_console else handler, handler)
         logger = logger.parent if logger.propagate else None
     return found
