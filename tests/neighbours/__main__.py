@@ -1,6 +1,7 @@
 """Install the wheel and the newest release of each neighbour in an environment, and run the checks."""
 
 import argparse
+import re
 import subprocess
 import sys
 import tempfile
@@ -8,7 +9,7 @@ from pathlib import Path
 
 from tests.compat.tool import ROOT, uv
 
-from .catalogue import ENVIRONMENTS, NEIGHBOURS
+from .catalogue import ENVIRONMENTS, TOOLS
 
 # only loopback, no host name to look up, and no process that outlives the checks
 ISOLATED = [
@@ -25,7 +26,7 @@ def run_uv(*arguments):
 
 
 def install(name, wheel):
-    neighbour, folder = NEIGHBOURS[name], ENVIRONMENTS / name
+    neighbour, folder = TOOLS[name], ENVIRONMENTS / name
     packages = neighbour.packages.split()
     run_uv("venv", "--clear", "--python", sys.executable, folder)
     run_uv(
@@ -41,7 +42,7 @@ def install(name, wheel):
     )
     if neighbour.at_start:
         (next(folder.glob("lib/*/site-packages")) / "neighbour.pth").write_text(neighbour.at_start)
-    shown = run_uv("pip", "show", "--python", folder, packages[0].partition("[")[0])
+    shown = run_uv("pip", "show", "--python", folder, re.split(r"[<[]", packages[0])[0])
     print(f"{name}:", *(line.split()[1] for line in shown.splitlines()[:2]), flush=True)
 
 
@@ -54,7 +55,7 @@ def can_isolate():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, epilog="Other arguments go to pytest.")
-    parser.add_argument("--only", nargs="+", choices=NEIGHBOURS, default=list(NEIGHBOURS))
+    parser.add_argument("--only", nargs="+", choices=TOOLS, default=list(TOOLS))
     parser.add_argument("--wheel", type=Path, help="try this wheel in place of the checkout")
     parser.add_argument("--installed", action="store_true", help="use the environments of the last run")
     options, for_pytest = parser.parse_known_args()
@@ -64,7 +65,8 @@ def main():
                 run_uv("build", "--wheel", "--out-dir", folder)
             for name in options.only:
                 install(name, (options.wheel or next(Path(folder).glob("*.whl"))).resolve())
-    command = [sys.executable, "-m", "pytest", "tests/neighbours/checks.py", "--verbose", *for_pytest]
+    files = ("tests/neighbours/checks.py", "tests/neighbours/recipes.py")
+    command = [sys.executable, "-m", "pytest", *files, "--verbose", *for_pytest]
     if can_isolate():
         command = [*ISOLATED, *command]
     else:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from tests.support.processes import ROOT
 
 ENVIRONMENTS = ROOT / "build" / "neighbours"
+PROGRAMS = ROOT / "tests" / "neighbours" / "programs"
 
 
 @dataclass(frozen=True)
@@ -101,3 +102,15 @@ NEIGHBOURS = {
     "viztracer": Neighbour("viztracer", exits_at_sigterm=True),
     "yappi": Neighbour("yappi", keeps_samples=True),
 }
+
+TOOLS = NEIGHBOURS | {
+    "sentry2": Neighbour("sentry-sdk<3 hypercorn"),
+    "celery": Neighbour("celery"),
+    "dask": Neighbour(
+        "distributed",
+        # it too would find its own address by a route to a public one
+        at_start="import distributed.utils as utils; utils._get_ip = lambda *_, **__: '127.0.0.1'",
+    ),
+    "trio": Neighbour("trio"),
+}
+"""All environments. Only recipes.py uses the added ones."""

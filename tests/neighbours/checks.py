@@ -11,7 +11,6 @@ from contextlib import closing, contextmanager
 from functools import partial
 from http.client import HTTPConnection
 from itertools import count
-from pathlib import Path
 
 import pytest
 
@@ -20,10 +19,9 @@ from tests.docs.blocks import python
 from tests.support.processes import ROOT, Programs
 from tests.support.waiting import WITHIN, wait_until
 
-from .catalogue import ENVIRONMENTS, NEIGHBOURS
+from .catalogue import ENVIRONMENTS, NEIGHBOURS, PROGRAMS
 from .collector import collecting
 
-PROGRAMS = Path(__file__).with_name("programs")
 CALLS = 500
 USERS, SOCKETS = 300, 12
 UPGRADE = {"connection": "upgrade", "upgrade": "websocket", "sec-websocket-version": "13"}
@@ -40,7 +38,7 @@ OWN_ERRORS = re.compile(r"planted|^fastapi\.endpoint|_RequestCallError")
 
 pytestmark = [
     pytest.mark.parametrize("when", ["first", "last"]),
-    pytest.mark.parametrize("name", os.environ["NEIGHBOURS"].split()),
+    pytest.mark.parametrize("name", [one for one in os.environ["NEIGHBOURS"].split() if one in NEIGHBOURS]),
     pytest.mark.timeout(300),
 ]
 
