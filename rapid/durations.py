@@ -101,6 +101,13 @@ def require_seconds(field: str, value: Duration | None) -> float:
     return seconds
 
 
+def require_finite_seconds(field: str, value: Duration) -> float:
+    """Return the seconds of a wait that may be 0, and must end."""
+    if not 0 <= (seconds := require_seconds(field, value)) < float("inf"):
+        raise SettingsError(field, f"expected a finite duration of at least 0, got {value!r}")
+    return seconds
+
+
 def _not_a_duration(field: str, value: object) -> SettingsError:
     forms = "90 (seconds), '1m30s' or timedelta(seconds=90)"
     return SettingsError(field, f"expected a duration, got {value!r}; use {forms}")

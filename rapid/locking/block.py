@@ -10,14 +10,14 @@ from typing import Self, cast
 from rapid.arguments import require_bool
 from rapid.cluster import Cluster
 from rapid.concurrency.mailbox import Mailbox
-from rapid.durations import Duration
+from rapid.durations import Duration, require_finite_seconds
 from rapid.errors import SettingsError
 from rapid.locking.body import Body
 from rapid.locking.claims import HeldLock
 from rapid.locking.service import Service
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.loop_watch import LoopWatch
-from rapid.work.steps import intercept_steps
+from rapid.work.steps import Task, intercept_steps
 from rapid.work.wakeup import Wakeup
 
 
@@ -49,6 +49,7 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
             raise SettingsError("cluster", f"expected a rapid.Cluster, not {cluster!r}; {advice}")
         self._service = Service(cluster, name)
         self._mailbox: Mailbox | None = None
+        self._waiters: dict[Task | None, str] = {}
 
     async def __aenter__(self) -> Self:
         with self._service.entering() as started:
@@ -64,7 +65,13 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
                 await asyncio.wrap_future(ended)
 
     def hold(
-        self, name: str, *, timeout: Duration | None = None, limit: int = 1, cancel_tasks: bool = False
+        self,
+        name: str,
+        *,
+        timeout: Duration | None = None,
+        limit: int = 1,
+        cancel_tasks: bool = False,
+        cleanup_timeout: Duration | None = None,
     ) -> AbstractAsyncContextManager[HeldLock]:
         """Wait for a lock, in the order of arrival, and hold it for an ``async with``. It is not reentrant.
 
@@ -76,6 +83,9 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
             cancel_tasks: Whether the tasks that the body has started, and did not wait for, are cancelled
                 before the lock is released or lost, and after a loss also those that its timers create later.
                 By default they keep running.
+            cleanup_timeout: Seconds that the release waits for cancelled tasks, whatever they do. By default
+                it waits 5 minutes for a clean-up, but only briefly for a task that has swallowed its
+                cancellation. A cancelled body gets at least one lease duration plus 30 s.
 
         Raises:
             WaitTimeout: The lock was not granted in time. The request is withdrawn.
@@ -84,13 +94,21 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
             SettingsError: The name is too long, or another argument is not valid.
             StateError: The context is not entered, or has ended meanwhile.
         """
-        return cast("AbstractAsyncContextManager[HeldLock]", self._hold(name, timeout, limit, cancel_tasks))
+        return cast(
+            "AbstractAsyncContextManager[HeldLock]",
+            self._hold(name, timeout, limit, cancel_tasks, cleanup_timeout),
+        )
 
     def try_hold(
-        self, name: str, *, limit: int = 1, cancel_tasks: bool = False
+        self,
+        name: str,
+        *,
+        limit: int = 1,
+        cancel_tasks: bool = False,
+        cleanup_timeout: Duration | None = None,
     ) -> AbstractAsyncContextManager[HeldLock | None]:
         """Hold a lock if it is free, or yield None if it is not. Otherwise like :meth:`hold`."""
-        return self._hold(name, 0, limit, cancel_tasks, optional=True)
+        return self._hold(name, 0, limit, cancel_tasks, cleanup_timeout, optional=True)
 
     def hold_blocking(
         self, name: str, *, timeout: Duration | None = None, limit: int = 1
@@ -100,9 +118,18 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
 
     @asynccontextmanager
     async def _hold(
-        self, name: str, longest: Duration | None, limit: int, cancel_tasks: bool, *, optional: bool = False
+        self,
+        name: str,
+        longest: Duration | None,
+        limit: int,
+        cancel_tasks: bool,
+        cleanup_timeout: Duration | None,
+        *,
+        optional: bool = False,
     ) -> AsyncIterator[HeldLock | None]:
         require_bool("cancel_tasks", cancel_tasks)
+        if cleanup_timeout is not None:
+            cleanup_timeout = require_finite_seconds("cleanup_timeout", cleanup_timeout)
         loop, changed, body = asyncio.get_running_loop(), Wakeup(), None
         intercept_steps(loop)  # now, so that the loop has been tried when the grant arrives
         if (mailbox := self._mailbox) is None or mailbox.loop is not loop:
@@ -117,12 +144,24 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         claims = self._service.claims
         try:
             claims.add(claim)
-            await changed.until(lambda: claim.verdict, clock() + claim.timeout)
+            self._waiters[task := asyncio.current_task()] = name
+            try:
+                await changed.until(lambda: claim.verdict, clock() + claim.timeout)
+            finally:
+                del self._waiters[task]
             with claims.use(claim, optional=optional) as held:
                 if held is None:
                     yield None
                 else:
-                    async with (body := Body(self._service, claim, held, cancel_tasks=cancel_tasks)):
+                    body = Body(
+                        self._service,
+                        claim,
+                        held,
+                        self._waiters,
+                        cancel_tasks=cancel_tasks,
+                        cleanup_timeout=cleanup_timeout,
+                    )
+                    async with body:
                         yield held
         finally:
             body = None  # the claim refers to this variable, which would make a cycle

@@ -52,6 +52,8 @@ class Guard:
     """Whether the rule is in force."""
     is_replaced = False
     """Whether the work starts anew under another guard, so that no renewal counts for this one."""
+    spares = True
+    """Whether the end soon stops waiting for a task that has swallowed the work's cancellation."""
     is_closed = is_gone = is_cancelling = False
     _is_ending = False
     """Whether the last function has ended."""
@@ -115,6 +117,10 @@ class Guard:
 
     def list_work(self) -> list[Task]:
         return [task for task in self._work if not task.done()]
+
+    def list_clean_ups(self) -> list[Task]:
+        """Return the tasks that are handling their cancellation, except those that a clean-up has created."""
+        return [task for task, watch in self._work.items() if watch.is_cleaning_up and not watch.is_clean_up]
 
     def expect_end(self, task: Task) -> asyncio.Future[None]:
         """Return a future that is done when a task of the work is, or when the guard gives up on the task."""
@@ -245,6 +251,8 @@ class Guard:
         was_told, watch.has_heard = watch.has_heard, watch.is_cancelled
         if watch.requests:
             watch.requests = task.cancelling()
+        if task.cancelling() != watch.stale_requests and not (watch.cancellations or watch.is_cleaning_up):
+            watch.stale_requests = task.cancelling()
         if task.done():
             del (self._work if task in self._work else self._others)[task]
             steps.untap(task, self)
@@ -349,7 +357,7 @@ class Guard:
 
     def _spare(self, watch: Watch) -> None:
         """Stop waiting for a task that has swallowed a cancellation, and need not end with the work."""
-        if watch.task in self._work and not (watch.is_cancelled or self.is_over):
+        if self.spares and watch.task in self._work and not (watch.is_cancelled or self.is_over):
             del self._work[watch.task]
             steps.untap(watch.task, self)
             self._get_leftovers().let_go(watch.task)

@@ -41,7 +41,7 @@ class TaskReporter:
                 " outlive the work",
             )
 
-    def survived(self, item: object, task: Task, created_at: str, seconds: float) -> None:
+    def survived(self, item: object, task: Task, created_at: str, seconds: float, advice: str = "") -> None:
         """Count a cancelled task for which the work waits no longer, and warn of it."""
         self._services.count("exclusive_stray_tasks")
         position, now = find_position(task), task.get_loop().time()
@@ -56,8 +56,21 @@ class TaskReporter:
                 created_at=created_at,
                 waits_at=position,
                 seconds=round(seconds, 3),
-                remedy="let CancelledError propagate, and give the clean-up a timeout",
+                remedy="let CancelledError propagate, and give the clean-up a timeout" + advice,
             )
+
+    def delayed(self, item: object, task: Task, seconds: float, remedy: str) -> None:
+        """Warn of a clean-up for which the release of a lock goes on waiting."""
+        log.report(
+            WARNING,
+            "the clean-up of a cancelled task delays the release of a lock",
+            block=self._block,
+            item=str(item),
+            task=repr(task),
+            waits_at=find_position(task),
+            seconds=round(seconds, 3),
+            remedy=remedy,
+        )
 
     def came_late(self, item: object, task: Task, created_at: str) -> None:
         """Warn of the first task that ``cancel_tasks`` cancels because its work had ended before."""

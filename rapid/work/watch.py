@@ -52,6 +52,8 @@ class Watch:
     """The function that has created it directly."""
     requests: int = 0
     """The ``cancelling()`` of a function, as far as the guard has seen the requests."""
+    stale_requests: int = 0
+    """Those that it no longer handles. Before Python 3.13, a failed ``TaskGroup`` leaves one."""
     is_clean_up: bool = False
     """Whether a clean-up has created it, as for ``asyncio.shield()``."""
     handled_before: BaseException | None = None

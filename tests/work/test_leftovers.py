@@ -230,9 +230,9 @@ class Stubborn:
         (Stubborn.swallows_once, False, 0.2),
         (Stubborn.swallows_all, False, 0.2),
         (Stubborn.swallows_all, True, 10),
-        (Stubborn.hangs_in_its_clean_up, False, 10),
-        (Stubborn.hangs_in_its_clean_up, True, 10),
-        (Stubborn.waits_for_a_survivor, False, 10),
+        (Stubborn.hangs_in_its_clean_up, False, 300),
+        (Stubborn.hangs_in_its_clean_up, True, 300),
+        (Stubborn.waits_for_a_survivor, False, 300),
         (Stubborn.restarts_in_its_clean_up, True, 10),
     ],
 )
