@@ -3,7 +3,18 @@ argument."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from rapid.errors import SettingsError
+
+doubt_listeners: list[Callable[[str, str], None]] = []
+"""The runtime adds its log here, because the layers below it do no I/O."""
+
+
+def report_doubt(field: str, problem: str) -> None:
+    """Warn of an argument that is accepted, but probably a mistake."""
+    for listener in doubt_listeners:
+        listener(field, problem)
 
 
 def require_whole(field: str, value: object, least: int, most: int | None = None) -> None:

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from os import PathLike
 from typing import TYPE_CHECKING
 
@@ -34,13 +33,13 @@ from rapid.runtime.options import AnyFailureDetector, Options, detector_factory
 from rapid.runtime.seeds import as_seeds, is_wildcard, static
 from rapid.runtime.services.lease import Lease, find_lease
 from rapid.runtime.sickness import CheckFunction, SelfCheck
-from rapid.runtime.subscription import Callback, Subscription
+from rapid.runtime.subscription import Callback, ListCalls, Subscription, WatchCalls
 from rapid.settings import Settings
-from rapid.views.differences import Call, Differences
+from rapid.views.differences import Differences
 from rapid.views.hashing import Key, Where
 from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
 from rapid.views.status import MemberState, MemberStatus
-from rapid.views.view import Change, QuorumLost, View, ViewChange
+from rapid.views.view import QuorumLost, View, ViewChange
 
 if TYPE_CHECKING:
     from rapid.runtime.health_checks import HealthCheck
@@ -64,7 +63,7 @@ class Cluster(Lifetime):
 
     Args:
         listen: The address to serve on, as ``host:port``; port 0 picks a free port.
-        seeds: Addresses to join through, ideally the same everywhere, or an async function that lists them
+        seeds: Addresses to join through, ideally the same everywhere, or a function that lists them
             (see :mod:`rapid.discovery`). Names are resolved at each attempt, and each of their addresses is
             a seed.
         metadata: Attributes that all members can read, such as this member's role. :meth:`update` changes
@@ -80,7 +79,7 @@ class Cluster(Lifetime):
             (the default, as ``settings`` configure it), :class:`ConsecutiveDetector` or
             :class:`PhiAccrualDetector`, as a class or with arguments; a class of your own with ``record`` and
             ``faulty``; or a function that makes one of these.
-        health_check: An async function that returns whether a :class:`Member` is healthy. A member then
+        health_check: A function that returns whether a :class:`Member` is healthy. A member then
             counts as healthy when it has answered the protocol's own probe and this has returned True, within
             ``settings.probe_timeout``. It is awaited on the library's thread and must not block. Give it to
             all members, also those without a vote: any of them may be an observer.
@@ -186,6 +185,7 @@ class Cluster(Lifetime):
                 'pass `advertise` with one that they can reach, or with "auto"'
             )
         super().__init__(own, advertised, options)
+        self._watches = WatchCalls(self._feed)
 
     async def bind(self) -> Endpoint:
         """Listen without joining yet.
@@ -245,6 +245,7 @@ class Cluster(Lifetime):
     async def close(self) -> None:
         """Stop at once without notifying the others, which detect a failure. Idempotent."""
         await super().close()
+        await self._watches.finish()
 
     async def update(
         self,
@@ -498,11 +499,14 @@ class Cluster(Lifetime):
         The calls begin with ``joined`` for each present member, including this one. Applied in order, they
         give exactly the members of the view, also after missed views, an eviction or a move to another
         cluster. For each view the order is ``removed``, ``joined``, ``updated``, ``batch``, so a process that
-        was restarted at its address is removed before it joins. Closing this member removes nobody.
+        was restarted at its address is removed before it joins.
 
         The functions may be plain or async. They run one at a time, on the event loop that
         :meth:`subscribe` would use. An exception is logged and counted as ``callbacks_failed``; that call is
-        not repeated, and the others follow.
+        not repeated, and the others follow. A result is awaited if it is awaitable, unless it is a task.
+
+        Closing this member ends the calls, and removes nobody. It waits a second for a running call, and then
+        cancels it.
 
         Args:
             joined: Takes a :class:`Member` that is new in the view.
@@ -514,8 +518,7 @@ class Cluster(Lifetime):
             A function that ends the calls.
         """
         differences = Differences(joined, removed, updated, batch)
-        # a callback may return the task that it has started for a member, which runs until the removal
-        return self._subscribe(differences.list_calls, lambda result: isinstance(result, Coroutine))
+        return self._subscribe(differences.list_calls, self._watches)
 
     def changes(self) -> Changes:
         """Iterate over the changes: first the newest view, then every change, in order.
@@ -615,7 +618,7 @@ class Cluster(Lifetime):
 
         The callback runs on the event loop that this is called from or, if there is none, on the loop that
         ran :meth:`start`. Its exceptions are logged and counted in ``stats`` as ``callbacks_failed``, and it
-        is still called with the next change.
+        is still called with the next change. It receives the last changes even after the member has closed.
 
         Args:
             callback: A plain or an async function that takes a change.
@@ -624,13 +627,11 @@ class Cluster(Lifetime):
             A function that ends the subscription.
         """
         require_function("callback", callback, 1, "a function that takes a change")
-        return self._subscribe(lambda change: [(callback, change)], inspect.isawaitable)
+        return self._subscribe(lambda change: [(callback, change)], None)
 
-    def _subscribe(
-        self, list_calls: Callable[[Change], Iterable[Call]], is_awaited: Callable[[object], bool]
-    ) -> Callable[[], None]:
+    def _subscribe(self, list_calls: ListCalls, watches: WatchCalls | None) -> Callable[[], None]:
         self._services.require_same_process()
-        subscription = Subscription(self._feed, list_calls, is_awaited)
+        subscription = Subscription(self._feed, list_calls, watches)
         try:
             asyncio.get_running_loop()
         except RuntimeError:

@@ -5,10 +5,13 @@ import functools
 import os
 import sys
 import threading
+import time
 from collections import deque
 from contextlib import suppress
+from unittest import mock
 
 import pytest
+from structlog.testing import capture_logs
 
 import rapid
 from rapid import Cluster, Settings, blocking, discovery
@@ -186,9 +189,7 @@ def derive(base=NoRecentAnswer, **members):
 SLIPS = {
     "faulty is a method": derive(faulty=lambda self: False),
     "faulty is async": derive(faulty=property(is_async)),
-    "faulty is cached": derive(faulty=functools.cached_property(fine)),
     "faulty is inherited": derive(rapid.FailureDetector, record=fine),
-    "record is inherited": derive(rapid.FailureDetector, faulty=False),
     "record is async": derive(record=is_async),
     "record lacks now": derive(record=lambda self, answered: None),
     "a subclass of the default": derive(rapid.WindowedDetector, record=fine),
@@ -201,6 +202,51 @@ SLIPS = {
 @pytest.mark.parametrize("slip", SLIPS)
 def test_a_slip_in_a_detector_is_refused_at_once(slip):
     assert_refused("failure_detector", lambda: Cluster(LISTEN, failure_detector=SLIPS[slip]))
+
+
+class Cached(NoRecentAnswer):
+    faulty = functools.cached_property(NoRecentAnswer.faulty.fget)
+
+    def record(self, answered, now):
+        super().record(answered, now)
+        vars(self).pop("faulty", None)
+
+
+@pytest.mark.parametrize(
+    "detector",
+    [
+        Cached,
+        derive(rapid.FailureDetector, faulty=True),
+        derive(faulty=mock.PropertyMock(return_value=True)),
+        derive(AnyMiss, record=lambda *_: asyncio.ensure_future(is_async())),
+        lambda: mock.create_autospec(NoRecentAnswer, instance=True, faulty=True),
+    ],
+)
+@virtual
+async def test_an_unusual_detector_decides(network, detector):
+    first, _, victim = await network.start(3, failure_detector=detector)
+    await network.crash(victim)
+    await network.until(lambda: first.view.size == 2)
+    assert not first.stats["failure_detectors_replaced"]
+
+
+NAMED = [rapid.Member(rapid.Endpoint("a", 1), rapid.NodeId(bytes(16)), {"name": "a"})]
+DOUBTS = {
+    "nmae": lambda: [rapid.HashRing(NAMED, identity=key) for key in ("name", "nmae")],
+    "busy_timeout": lambda: Cluster(LISTEN, settings=Settings(busy_timeout=True)),
+    "Stale": lambda: Cluster(LISTEN, failure_detector=type("Stale", (Cached,), {})),
+    "Deaf": lambda: Cluster(
+        LISTEN, failure_detector=type("Deaf", (rapid.FailureDetector,), {"faulty": False})
+    ),
+}
+
+
+@pytest.mark.parametrize("name", DOUBTS)
+def test_a_probable_mistake_gets_one_warning(name):
+    with capture_logs() as logs:
+        DOUBTS[name]()
+        DOUBTS[name]()
+    assert [name in entry["reason"] for entry in logs if "mistake" in entry["event"]] == [True]
 
 
 def test_a_detector_with_a_slip_is_printed_without_a_logging_configuration():
@@ -228,6 +274,39 @@ def test_a_plain_check_that_hangs_once_does_not_hold_up_the_next():
         # each failure is that of a call; only a busy machine adds to the one that hangs
         assert 1 <= failed <= len(calls) - 6
         released.set()
+
+
+def test_a_slow_plain_check_is_one_failure_and_does_not_run_beside_itself():
+    is_slow, seen, calls = threading.Event(), [], []
+
+    def check():
+        calls.append(None)
+        if is_slow.is_set() and not seen:
+            before, failed = len(calls), member.stats["self_checks_failed"]
+            time.sleep(1)
+            seen.append((len(calls) - before, member.stats["self_checks_failed"] - failed <= 1))
+        return True
+
+    timing = rapid.SelfCheck(check, interval=0.02, timeout=0.1, failures=1000, hung_after="10m")
+    with blocking.Cluster(LISTEN, self_check=timing) as member:
+        wait_until(lambda: member.stats["self_checks_passed"])
+        is_slow.set()
+        wait_until(lambda: seen)
+        passed = member.stats["self_checks_passed"]
+        wait_until(lambda: member.stats["self_checks_passed"] > passed)
+        assert (seen, member.stats["self_checks_failed"] > 0) == ([(0, True)], True)
+
+
+def test_plain_checks_that_all_hang_make_the_member_sick():
+    answers = threading.Event()
+    answers.set()
+    timing = rapid.SelfCheck(answers.wait, interval=0.2, hung_after=0.2)
+    with blocking.Cluster(LISTEN, self_check=timing) as member:
+        wait_until(lambda: not member.status.sick)
+        answers.clear()
+        wait_until(lambda: member.status.sick)
+        answers.set()
+        wait_until(lambda: not member.status.sick)
 
 
 @virtual

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
@@ -14,21 +13,21 @@ from typing import TYPE_CHECKING, NoReturn, Self, TypeVar
 from rapid import cluster
 from rapid.arguments import require_bool
 from rapid.blocking.calls import CALLS, Start
-from rapid.callables import checked_plain, require_function
+from rapid.callables import require_function
 from rapid.concurrency.no_loop import require_no_loop
 from rapid.concurrency.originals import monotonic
 from rapid.concurrency.threads import start_application_thread
 from rapid.concurrency.waiting import Event, released
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
-from rapid.log import log
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.runtime import sigterm
 from rapid.runtime.feed import Reader, ViewFilter
 from rapid.runtime.options import AnyFailureDetector
 from rapid.runtime.services.lease import Lease
+from rapid.runtime.subscription import ListCalls, WatchCalls, call_on_this_thread
 from rapid.settings import Settings
-from rapid.views.differences import Call, Differences
+from rapid.views.differences import Differences
 from rapid.views.hashing import Key, Where
 from rapid.views.ring_changes import Keys, MakeRing, RingChange, RingFollower
 from rapid.views.status import MemberStatus
@@ -292,7 +291,8 @@ class Cluster:
         batch: Callable[[ViewChange], object] | None = None,
     ) -> Callable[[], None]:
         """As :meth:`rapid.Cluster.watch`, with plain functions. They share one thread of their own."""
-        return self._subscribe(Differences(joined, removed, updated, batch, plain=True).list_calls)
+        differences = Differences(joined, removed, updated, batch, plain=True)
+        return self._subscribe(differences.list_calls, self._cluster._watches)
 
     def changes(self, timeout: Duration | None = None) -> Changes:
         """Iterate over the changes, as :meth:`rapid.Cluster.changes` does, waiting for each.
@@ -331,24 +331,14 @@ class Cluster:
             StateError: The process cannot start a thread.
         """
         require_function("callback", callback, 1, "a plain function that takes a change", plain=True)
-        return self._subscribe(lambda change: [(callback, change)])
+        return self._subscribe(lambda change: [(callback, change)], None)
 
-    def _subscribe(self, list_calls: Callable[[Change], Iterable[Call]]) -> Callable[[], None]:
+    def _subscribe(self, list_calls: ListCalls, watches: WatchCalls | None) -> Callable[[], None]:
         changes = Changes(self._cluster)
 
         def follow() -> None:
-            try:
-                for change in changes:
-                    for callback, argument in list_calls(change):
-                        if changes._closed:
-                            return
-                        try:
-                            if inspect.iscoroutine(result := callback(argument)):  # a task runs by itself
-                                checked_plain("callback", callback, result)
-                        except BaseException as error:
-                            self._cluster._feed.callback_failed(callback, error)
-            except StateError as error:
-                log.error("a subscription has ended", reason=str(error))
+            calls = (call for change in changes for call in list_calls(change) if not changes._closed)
+            call_on_this_thread(self._cluster._feed, calls, watches)
 
         try:
             start_application_thread(follow, "rapid subscriber")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,7 +10,7 @@ from functools import cached_property
 from types import MappingProxyType, TracebackType
 from typing import Any, Self
 
-from rapid.callables import require_function
+from rapid.callables import require_function, seems_async
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
@@ -179,7 +178,7 @@ class FollowingChannel(_ChannelMethods):
             raise SettingsError("grace", f"must be at least 0, got {grace} s")
         if where is not None:
             require_function("where", where, 1, "a function that takes a member")
-            if inspect.iscoroutinefunction(where):
+            if seems_async(where):
                 raise SettingsError("where", f"{where!r} is async; give a plain function that takes a member")
         self._where = where
         self._interceptors = _require_interceptors(interceptors or ())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import os
 from collections.abc import AsyncIterator, Callable
 from typing import Any
@@ -11,6 +10,7 @@ from typing import Any
 import rapid
 from rapid.arguments import require_flag
 from rapid.callables import require_function
+from rapid.concurrency.calling import attempt_apart
 from rapid.concurrency.mailbox import Mailbox
 from rapid.errors import MissingExtraError, SettingsError
 from rapid.integrations.topic import GivenCluster, Topic
@@ -152,5 +152,9 @@ class RapidManager(AsyncPubSubManager):  # type: ignore[misc]  # python-socketio
         while True:
             if (payload := await inbox.get()) is not None:
                 yield payload.decode()
-            elif self._missed is not None and inspect.isawaitable(result := self._missed()):
-                await result
+            elif self._missed is not None:
+                _, error = await attempt_apart(self._missed)
+                if isinstance(error, asyncio.CancelledError):  # Socket.IO would stop listening
+                    raise RuntimeError(f"{self._missed!r} was cancelled") from error
+                if error is not None:
+                    raise error

@@ -18,6 +18,7 @@ import rapid
 from rapid import blocking, discovery
 from rapid.arguments import require_bool
 from rapid.blocking.member import unwrap
+from rapid.callables import seems_async
 from rapid.concurrency.threads import start_loop
 from rapid.concurrency.waiting import wait_for_result
 from rapid.errors import SettingsError
@@ -198,7 +199,7 @@ def _cluster_finder(
             )
         if isinstance(cluster, rapid.Cluster | blocking.Cluster):
             return lambda: cluster
-        if not callable(cluster) or inspect.iscoroutinefunction(cluster):
+        if not callable(cluster) or seems_async(cluster):
             raise SettingsError(
                 "cluster", f"expected a rapid.Cluster, or a plain function that returns one, got {cluster!r}"
             )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import ExitStack
@@ -14,6 +13,8 @@ from typing import TYPE_CHECKING, Any, Self
 from rapid.arguments import require_whole
 from rapid.callables import require_function
 from rapid.cluster import Cluster
+from rapid.concurrency.calling import attempt
+from rapid.concurrency.tasks import is_cancelled
 from rapid.durations import Duration, to_seconds
 from rapid.errors import (
     CallError,
@@ -123,7 +124,8 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self._handle = handle
         self._missed = missed
         self._queue_limit = queue_limit
-        self._entered = self._open = False
+        self._entered = self._open = self._has_stopped = False
+        self._following: asyncio.Task[None] | None = None
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._calls: dict[asyncio.Task[Any], None] = {}
         self._warned: dict[str, float] = {}
@@ -138,7 +140,9 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         services.require_member()
         self._loop, self._context = asyncio.get_running_loop(), copy_context()
         me = Member(self._cluster.endpoint, self._cluster.node_id)
-        self._inbox = Inbox(me, self._queue_limit, self._deliver, self._report_gap, self._spawn)
+        self._inbox = Inbox(
+            me, self._queue_limit, self._deliver, self._report_gap, self._spawn, self._is_stopped
+        )
         with ExitStack() as stack:
             account = services.shared(Ledger).open(service, self._queue_limit)
             stack.callback(setattr, account, "is_open", False)
@@ -156,7 +160,7 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
             stack.callback(LoopWatch(services, f"messages {self._name!r}").stop)
             self._served = stack.pop_all()  # all of them or none: a name may be taken
         self._entered = self._open = True
-        self._spawn(self._follow(changes))
+        self._following = self._spawn(self._follow(changes))
         self._spawn(watch.run())
         try:
             await self._exchange.greet(GREETING_TIMEOUT)
@@ -174,8 +178,10 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         try:
             await self._exchange.finish(EXIT_TIMEOUT)
             self._served.close()  # first, so that no new handler starts while those that run may finish
-            if running := [*self._inbox.tasks, *self._calls]:
-                await asyncio.wait(running, timeout=EXIT_TIMEOUT)
+            deadline = self._loop.time() + EXIT_TIMEOUT
+            while (running := [*self._inbox.tasks, *self._calls]) and self._loop.time() < deadline:
+                if (await asyncio.wait(running, timeout=deadline - self._loop.time()))[1]:
+                    break
         finally:
             await self._stop()
 
@@ -317,8 +323,12 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         task.add_done_callback(self._tasks.pop)
         return task
 
+    def _is_stopped(self) -> bool:
+        """Return whether the block has ended, or a shutdown has cancelled all tasks of its loop."""
+        return self._has_stopped or (self._following is not None and is_cancelled(self._following))
+
     async def _stop(self) -> None:
-        self._open = False
+        self._open, self._has_stopped = False, True
         self._served.close()
         if tasks := [*self._tasks, *self._calls]:
             for task in tasks:
@@ -359,8 +369,9 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         self._calls[task] = None
         try:
             with isolate():
-                result = self._handle(sender, request[len(_ANY_PROCESS) :])
-                response = await result if inspect.isawaitable(result) else result
+                response, failure = await attempt(self._handle, sender, request[len(_ANY_PROCESS) :])
+            if failure is not None:
+                raise failure
             return _RESULT + (b"" if response is None else check_bytes("the response", response))
         except Exception as error:
             self._report_failure("calls_failed", error)
@@ -368,10 +379,9 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
         finally:
             del self._calls[task]
 
-    async def _deliver(self, sender: Member, payload: bytes) -> None:
+    def _deliver(self, sender: Member, payload: bytes) -> Awaitable[bool]:
         assert self._handle is not None, "only a block with a handler listens"
-        if not await self._run(self._handle, sender, payload):
-            await self._report_gap(sender, "the handler has raised an exception")
+        return self._run(self._handle, sender, payload)
 
     async def _report_gap(self, sender: Member, reason: str) -> None:
         if self._handle is None:
@@ -386,18 +396,14 @@ class messages:  # noqa: N801 - it reads like a function: async with rapid.messa
 
     async def _run(self, function: Callable[..., object], *arguments: object) -> bool:
         """Call a function of the application, and return whether it has succeeded."""
-        try:
-            with isolate():
-                result = function(*arguments)
-                if result is not None and inspect.isawaitable(result):
-                    await result
-        except (Exception, asyncio.CancelledError) as error:
-            # a handler that awaits a cancelled task must not end the deliveries
-            if (task := asyncio.current_task()) is not None and task.cancelling():
-                raise
-            self._report_failure("messages_failed", error)
-            return False
-        return True
+        with isolate():
+            _, error = await attempt(function, *arguments)
+        if error is None:
+            return True
+        if isinstance(error, KeyboardInterrupt | SystemExit) or self._is_stopped():
+            raise error
+        self._report_failure("messages_failed", error)
+        return False
 
     def _report_drop(self, listener: Member, count: int) -> None:
         self._services.count("messages_dropped", count)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Container, Coroutine
+from collections.abc import Awaitable, Callable, Container
 from contextvars import Context, copy_context
-from typing import Any
+from functools import partial
 
+from rapid.concurrency.calling import Spawn, Worker
 from rapid.messaging.backlog import OVERHEAD
 from rapid.messaging.batch import EARLY, FINAL, Batch
 from rapid.overlay.cut import Removal
@@ -31,26 +32,28 @@ class Stream:
         self.queue: deque[bytes | str] = deque()
         """Payloads, and between them the reason for each gap."""
         self.size = 0
-        self.task: asyncio.Task[None] | None = None
+        self.worker: Worker | None = None
 
     @property
     def is_idle(self) -> bool:
-        return self.task is None or self.task.done()
+        return self.worker is None or self.worker.task is None
 
 
 class Inbox:
     """Delivers each sender's messages and gaps in order, on a task for each sender.
 
     A gap waits for the messages before it: a cache that was emptied must not be filled from older messages.
+    ``deliver`` returns whether its message was handled.
     """
 
     def __init__(
         self,
         me: Member,
         limit: int,
-        deliver: Callable[[Member, bytes], Awaitable[None]],
+        deliver: Callable[[Member, bytes], Awaitable[bool]],
         report: Callable[[Member, str], Awaitable[None]],
-        spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
+        spawn: Spawn,
+        is_stopped: Callable[[], bool],
     ) -> None:
         self.entering = True
         """While true, a stream may begin anywhere: earlier messages were published before the block began."""
@@ -58,6 +61,7 @@ class Inbox:
         self._deliver = deliver
         self._report = report
         self._spawn = spawn
+        self._is_stopped = is_stopped
         self._streams: dict[int, Stream] = {}
         self._notices = Stream(me, 0)
         """The gaps that belong to no known stream."""
@@ -66,7 +70,8 @@ class Inbox:
     @property
     def tasks(self) -> list[asyncio.Task[None]]:
         """The deliveries that are under way."""
-        return [one.task for one in (*self._streams.values(), self._notices) if one.task and not one.is_idle]
+        workers = (one.worker for one in (*self._streams.values(), self._notices))
+        return [worker.task for worker in workers if worker and worker.task]
 
     def accept(self, sender: Member, batch: Batch) -> None:
         """Queue the messages of a batch that are new."""
@@ -136,30 +141,34 @@ class Inbox:
             self._start(stream)
 
     def _start(self, stream: Stream) -> None:
-        if stream.is_idle:
-            stream.task = self._spawn(self._drain(stream))
+        if stream.worker is None:
+            stream.worker = Worker(partial(self._drain, stream), partial(self._is_due, stream), self._spawn)
+        stream.worker.wake()
+
+    def _is_due(self, stream: Stream) -> bool:
+        return bool(stream.queue) and not self._is_stopped()
 
     async def _drain(self, stream: Stream) -> None:
-        """Deliver a queue. No handler sees the context variables that an earlier one has set."""
-        delivered, context, is_clean = 0, copy_context(), True
+        """Deliver a queue, until a handler leaves a context variable or a cancellation on the task.
+
+        A task for each message would cost more than most handlers.
+        """
+        delivered, context, task = 0, copy_context(), asyncio.current_task()
+        assert task is not None, "the worker has one"
         while stream.queue:
-            if is_clean:  # a task for each message would cost more than most handlers
-                await self._deliver_next(stream)
-                is_clean = _is_unchanged(context)
+            item = stream.queue.popleft()
+            if isinstance(item, str):
+                await self._report(stream.sender, item)
             else:
-                await self._spawn(self._deliver_next(stream))
+                stream.size -= len(item) + OVERHEAD
+                self._size -= len(item) + OVERHEAD
+                if not await self._deliver(stream.sender, item):
+                    stream.queue.appendleft("the handler has raised an exception")
+            if task.cancelling() or not _is_unchanged(context):
+                return
             delivered += 1
             if delivered % DELIVERIES_PER_TURN == 0:
                 await asyncio.sleep(0)
-
-    async def _deliver_next(self, stream: Stream) -> None:
-        item = stream.queue.popleft()
-        if isinstance(item, str):
-            await self._report(stream.sender, item)
-            return
-        stream.size -= len(item) + OVERHEAD
-        self._size -= len(item) + OVERHEAD
-        await self._deliver(stream.sender, item)
 
 
 def _is_unchanged(before: Context) -> bool:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cache
 from logging import WARNING
+from types import FunctionType, MethodType
 
-from rapid.callables import checked_plain
+from rapid.callables import checked_plain, refuse_coroutine
 from rapid.detection.failure_detector import FailureDetector, FailureDetectorFactory
 from rapid.errors import SettingsError
 from rapid.log import log
@@ -65,10 +66,10 @@ class ContainedDetector:
 
     def _record(self, answered: bool, now: float) -> None:
         record: Callable[[bool, float], object] = self._failure_detector.record
-        checked_plain("failure_detector", record, record(answered, now))
+        refuse_coroutine("failure_detector", record, record(answered, now))
         if self.faulty or not answered:
-            verdict = checked_plain("failure_detector", "faulty", self._failure_detector.faulty)
-            if callable(verdict):
+            verdict: object = checked_plain("failure_detector", "faulty", self._failure_detector.faulty)
+            if isinstance(verdict, FunctionType | MethodType):
                 raise TypeError(f"faulty is {verdict!r}; expected True or False")
             if verdict is None:  # some detectors mean False by it, so it cannot be refused
                 _warn_of_none(type(self._failure_detector).__qualname__)

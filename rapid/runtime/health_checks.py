@@ -6,7 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 
-from rapid.concurrency.tasks import is_own_end
+from rapid.concurrency.calling import attempt
 from rapid.log import log
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member, NodeId
@@ -92,19 +92,20 @@ class HealthChecks:
             self._start(*waiting)
 
     async def _run(self, member: Member, sequence: int) -> None:
-        passed = await self._passes(member)
-        if not self._closed:
-            self._done(member, sequence, passed)
+        limit = asyncio.timeout(self._timeout)
 
-    async def _passes(self, member: Member) -> bool:
-        limit, task = asyncio.timeout(self._timeout), asyncio.current_task()
-        try:
+        async def ask() -> bool:
             async with limit:
-                answer = await self._health_check(member)
-        except BaseException as error:
-            if is_own_end(error, task):
-                raise
-            if limit.expired():
+                return await self._health_check(member)
+
+        answer, error = await attempt(ask)
+        is_replaced = _process(member) in self._waiting and isinstance(error, asyncio.CancelledError)
+        if not (self._closed or is_replaced):
+            self._done(member, sequence, self._judge(member, answer, error, is_late=limit.expired()))
+
+    def _judge(self, member: Member, answer: object, error: BaseException | None, *, is_late: bool) -> bool:
+        if error is not None:
+            if is_late:
                 self._warn(member, "health_checks_timed_out", f"it took longer than {self._timeout} s")
             else:
                 self._warn(member, "health_checks_raised", repr(error), error)

@@ -5,11 +5,13 @@ from __future__ import annotations
 import inspect
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
-from functools import cached_property
+from dataclasses import dataclass, fields
+from functools import cached_property, lru_cache
+from logging import WARNING
+from types import FunctionType
 from typing import TYPE_CHECKING, cast
 
-from rapid.arguments import require_bool, require_flag, require_whole
+from rapid.arguments import doubt_listeners, report_doubt, require_bool, require_flag, require_whole
 from rapid.callables import as_async, is_async, require_function
 from rapid.detection.failure_detector import (
     ConsecutiveDetector,
@@ -19,6 +21,7 @@ from rapid.detection.failure_detector import (
     WindowedDetector,
 )
 from rapid.errors import MetadataError, SettingsError
+from rapid.log import log
 from rapid.overlay import age
 from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS, checked_metadata
 from rapid.protocol.lease.offers import OFFERS
@@ -37,6 +40,14 @@ AnyFailureDetector = FailureDetectorFactory | Callable[[], FailureDetectorFactor
 """A failure detector class, such a class with its arguments, or a function that returns either."""
 _BUILT_IN = (WindowedDetector.__call__, ConsecutiveDetector.__call__, PhiAccrualDetector.__call__)
 _MISSING = object()
+
+
+@lru_cache  # once for each, because a ring is made for every view
+def _log_doubt(field: str, problem: str) -> None:
+    log.report(WARNING, "an argument is probably a mistake", reason=f"{field}: {problem}")
+
+
+doubt_listeners.append(_log_doubt)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +74,7 @@ class Options(NodeOptions):
             raise SettingsError(
                 "settings", f"expected a Settings, such as Settings.wan(), got {self.settings!r}"
             )
+        _doubt_flags(self.settings)
         if self.health_check is not None:
             require_function("health_check", self.health_check, 1, "an async function that takes a member")
             object.__setattr__(self, "health_check", as_async(self.health_check))
@@ -130,6 +142,13 @@ class Options(NodeOptions):
             )
 
 
+def _doubt_flags(settings: Settings) -> None:
+    for setting in fields(Settings):
+        if getattr(settings, setting.name) is True:
+            unit = "" if setting.type == "int" else " s"
+            report_doubt(setting.name, f"True counts as 1{unit}; expected a number")
+
+
 def detector_factory(given: AnyFailureDetector) -> FailureDetectorFactory:
     """Return the factory that makes a failure detector for each subject. It is called once now, to find
     errors early.
@@ -151,19 +170,24 @@ def detector_factory(given: AnyFailureDetector) -> FailureDetectorFactory:
         raise _not_a_detector(f"{given!r} returned {made!r}, which lacks record() or faulty")
     record, faulty = cast(FailureDetector, made).record, inspect.getattr_static(made, "faulty", None)
     require_function("failure_detector", record, 2, "def record(self, answered, now)", plain=True)
-    if isinstance(faulty, cached_property) or callable(faulty) or is_async(getattr(faulty, "fget", None)):
+    if type(faulty) is FunctionType or is_async(getattr(faulty, "fget", None)):
         raise SettingsError(
             "failure_detector",
-            f"faulty of {made!r} is a method, async or cached; expected a plain @property, or an attribute",
+            f"faulty of {made!r} is a method or async; expected a plain @property, or an attribute",
         )
+    name = type(made).__qualname__
+    if isinstance(faulty, cached_property):
+        report_doubt("failure_detector", f"{name}.faulty is cached, so record() must reset it")
+    if inspect.getattr_static(made, "record", None) is FailureDetector.record:
+        report_doubt("failure_detector", f"{name} defines no record(), so it learns of no probe")
     return cast(FailureDetectorFactory, factory)
 
 
 def _has_interface(made: object) -> bool:
-    """Return whether an object defines both members of a detector. This does not evaluate a property."""
+    """Return whether an object has both members of a detector. This does not evaluate a property."""
     for name in ("record", "faulty"):
         found = inspect.getattr_static(made, name, _MISSING)
-        if found is vars(FailureDetector)[name] or (found is _MISSING and not hasattr(made, name)):
+        if found is vars(FailureDetector)["faulty"] or (found is _MISSING and not hasattr(made, name)):
             return False
     return True
 

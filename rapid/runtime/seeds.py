@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
-from rapid.concurrency.tasks import is_own_end
+from rapid.concurrency.calling import attempt_apart
 from rapid.errors import EndpointError
 from rapid.log import log
 from rapid.overlay.member import Endpoint, as_endpoint
@@ -172,13 +172,14 @@ class Discovery:
 
     async def _ask(self) -> Sequence[Endpoint]:
         timeout = None if isinstance(self._provider, TimedProvider) else self._timeout
-        limit, task = asyncio.timeout(timeout), asyncio.current_task()
-        try:
+        limit = asyncio.timeout(timeout)
+
+        async def ask() -> Sequence[Endpoint]:
             async with limit:
-                seeds = as_seeds(await self._provider())
-        except BaseException as error:
-            if is_own_end(error, task):
-                raise
+                return as_seeds(await self._provider())
+
+        seeds, error = await attempt_apart(ask)
+        if error is not None:
             late = f"no answer within {self._timeout:g} s" if limit.expired() else None
             self._report(PROVIDER, late or f"{type(error).__name__}: {error}")
             return self._seeds
@@ -186,7 +187,7 @@ class Discovery:
             self._errors.pop(PROVIDER, None)
         else:
             self._report(PROVIDER, "it returned no seeds")
-        return seeds
+        return tuple(seeds)
 
     async def _resolve(self, seed: Endpoint, me: Endpoint) -> list[Endpoint]:
         listener = self.listener

@@ -13,9 +13,9 @@ from functools import partial
 from logging import WARNING
 from typing import TYPE_CHECKING
 
-from rapid.callables import is_async
+from rapid.callables import seems_async
+from rapid.concurrency.calling import attempt
 from rapid.concurrency.futures import resolve, uncancellable_future
-from rapid.concurrency.tasks import is_own_end
 from rapid.log import log
 from rapid.runtime.sickness import REASON_LIMIT, SelfCheck, Sickness
 from rapid.transport.daemon_thread import on_daemon_thread
@@ -63,6 +63,7 @@ class SelfChecker:
         self._context = copy_context()
         self._sickness = Sickness(check)
         self._timer: asyncio.TimerHandle | None = None
+        self._postponed: asyncio.TimerHandle | None = None
         self._began = 0.0
         self._is_awaited = self._is_stopped = False
         self._newest: _Call | None = None
@@ -78,23 +79,33 @@ class SelfChecker:
         if self._home.is_closed():
             self._record("the event loop that started the member is closed, so the check cannot run")
             return
-        self._timer = self._loop.call_later(self._check.timeout, self._time_out)
+        late, check = self._newest, self._check
+        # a thread cannot be cancelled, and a check that waits for it would count one slow call twice
+        if late is not None and late.is_on_thread and not self._sickness.reason:
+            hung_at = late.began + check.timeout + check.hung_after
+            self._postponed = self._loop.call_later(max(0.0, hung_at - self._began), self._resume)
+            return
+        self._timer = self._loop.call_later(check.timeout, self._time_out)
         self._is_awaited = True
-        # a thread cannot be cancelled, and waiting for it would count one slow call as several failures
-        if (late := self._newest) is None or (late.is_on_thread and not self._sickness.reason):
+        if late is None:
             self._launch()
-        elif self._began - late.began >= self._patience:
+        elif self._began - late.began >= max(self._patience, check.timeout + check.hung_after):
             self._patience = min(2 * self._patience, LONGEST_PATIENCE)
             self._launch()
 
     def stop(self) -> None:
         """End the checks, because the member has ended."""
         self._is_stopped, self._is_awaited = True, False
-        if self._timer is not None:
-            self._timer.cancel()
+        for timer in filter(None, (self._timer, self._postponed)):
+            timer.cancel()
         for call in self._running:
             self._call_home(partial(self._cancel, call))
         resolve(self.has_judged, None)
+
+    def _resume(self) -> None:
+        """Begin the postponed check, because the late call has ended or counts as hung."""
+        self._newest = self._postponed = None
+        self.begin()
 
     def _launch(self) -> None:
         call = self._newest = _Call(self._began)
@@ -110,7 +121,10 @@ class SelfChecker:
         if call is not self._newest:
             return
         self._newest, self._patience = None, FIRST_PATIENCE
-        if self._is_awaited and call.began == self._began:
+        if self._postponed is not None:
+            self._postponed.cancel()
+            self._resume()
+        elif self._is_awaited and call.began == self._began:
             self._record(failure)
         elif self._is_awaited:  # this check has waited for a call that has timed out
             self._launch()
@@ -158,14 +172,10 @@ class SelfChecker:
             call.task.cancel()
 
     async def _find_failure(self, call: _Call) -> str | None:
-        task = asyncio.current_task()
-        try:
-            answer = await self._call(call)
-            if inspect.isawaitable(answer):
-                answer = await answer
-        except BaseException as error:
-            if is_own_end(error, task) or isinstance(error, KeyboardInterrupt | SystemExit):
-                raise
+        answer, error = await attempt(self._call, call)
+        if isinstance(error, KeyboardInterrupt | SystemExit):
+            raise error
+        if error is not None:
             return f"{type(error).__name__}: {error}".removesuffix(": ")
         if isinstance(answer, bool):
             return None if answer else "the check returned False"
@@ -173,15 +183,17 @@ class SelfChecker:
 
     async def _call(self, call: _Call) -> object:
         function = self._check.function
-        if is_async(function) or self._driver.environment.is_virtual:
-            return function()
-        call.is_on_thread = True
-        try:
-            return await on_daemon_thread(
-                partial(copy_context().run, _call_plain, function), of_application=True
-            )
-        finally:
-            call.is_on_thread = False
+        if seems_async(function) or self._driver.environment.is_virtual:
+            answer: object = function()
+        else:
+            call.is_on_thread = True
+            try:
+                answer = await on_daemon_thread(
+                    partial(copy_context().run, _call_plain, function), of_application=True
+                )
+            finally:
+                call.is_on_thread = False
+        return await answer if inspect.isawaitable(answer) else answer
 
 
 def _call_plain(function: Callable[[], object]) -> object:

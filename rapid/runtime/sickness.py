@@ -7,7 +7,7 @@ from math import inf
 
 from rapid.arguments import require_whole
 from rapid.callables import require_function
-from rapid.durations import Duration, require_seconds
+from rapid.durations import Duration, require_finite_seconds, require_seconds
 from rapid.errors import MetadataError, SettingsError
 from rapid.overlay.member import METADATA_LIMIT, SENDER_KEY, SICK, SICK_KEY
 
@@ -35,14 +35,19 @@ class SelfCheck:
         interval: Seconds from the start of one check to the start of the next. After the first timeout of a
             healthy member, the next check starts ``timeout`` seconds early.
         timeout: Seconds after which a call fails; half the interval by default. An async function is then
-            cancelled. A plain one cannot be, so the next check may run beside it on another thread. A sick
-            member first waits 5 s for such a call, and twice as long for each further one, up to 5 minutes.
+            cancelled. A plain one cannot be, so the next check waits for it. That is still one failure.
         failures: How many failures in a row make the member sick.
         passes: How many passes in a row make it healthy again.
+        hung_after: Seconds after its timeout at which a call counts as hung, so that the next may run beside
+            it; by default 5, or the interval if that is longer. A sick member waits at least 5 s, and twice
+            as long for each further hung call, up to 5 minutes.
 
     Raises:
         SettingsError: An argument is out of range, or the function needs arguments.
     """
+
+    hung_after: float = 5.0  # also for the pickles and subclasses of earlier releases
+    """Seconds for which a call that has timed out keeps the next from starting."""
 
     def __init__(
         self,
@@ -52,6 +57,7 @@ class SelfCheck:
         timeout: Duration | None = None,
         failures: int = 2,
         passes: int = 2,
+        hung_after: Duration | None = None,
     ) -> None:
         instead = "a function without arguments that returns True or False; health_check checks other members"
         require_function("self_check", function, 0, instead)
@@ -67,6 +73,9 @@ class SelfCheck:
         """The failures in a row that make the member sick."""
         self.passes: int = passes
         """The passes in a row that make it healthy again."""
+        if hung_after is None:
+            hung_after = max(self.hung_after, self.interval)
+        self.hung_after = require_finite_seconds("hung_after", hung_after)
 
 
 class Sickness:

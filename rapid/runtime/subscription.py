@@ -1,12 +1,21 @@
-"""Passes changes to callbacks."""
+"""Passes changes to the callbacks of ``subscribe`` and ``watch``, on an event loop or on a thread."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+import inspect
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from concurrent.futures import Future
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextvars import ContextVar, copy_context
+from logging import WARNING
 from typing import Any
 
-from rapid.concurrency.tasks import is_own_end
+from rapid.callables import refuse_coroutine
+from rapid.concurrency.calling import Worker, attempt
+from rapid.concurrency.futures import uncancellable_future
+from rapid.concurrency.tasks import create_held_task, is_cancelled
 from rapid.errors import StateError
 from rapid.log import log
 from rapid.runtime.feed import Feed
@@ -14,51 +23,163 @@ from rapid.views.differences import Call
 from rapid.views.view import Change
 
 Callback = Callable[[Change], Awaitable[None] | None]
+ListCalls = Callable[[Change], Iterable[Call]]
+
+SLOW_CALL = 30.0
+"""Seconds after which an awaited callback gets a warning, because all later calls wait for it."""
+CLOSE_GRACE = 1.0
+"""Seconds that closing waits for a running call of ``watch``, and again for its clean-up."""
+
+_own_call: ContextVar[Future[None] | None] = ContextVar("rapid watch call", default=None)
+
+
+class WatchCalls:
+    """The running calls of a member's watches, which must be over when the application cleans up."""
+
+    def __init__(self, feed: Feed) -> None:
+        self._feed = feed
+        self._running: dict[Future[None], tuple[object, asyncio.Task[Any] | None]] = {}
+
+    @contextmanager
+    def admit(self, callback: object, task: asyncio.Task[Any] | None) -> Iterator[bool]:
+        """Surround a call, and yield whether it may begin. A call on a thread has no ``task``."""
+        ended = uncancellable_future()
+        self._running[ended] = callback, task  # first: finish() looks after the feed has closed
+        _own_call.set(ended)
+        try:
+            yield not self._feed.closed
+        finally:
+            self._running.pop(ended, None)
+            ended.set_result(None)
+
+    async def finish(self) -> None:
+        """Wait for the calls, and cancel those that are late. A call that closes the member goes on."""
+        calls = {end: call for end, call in self._running.copy().items() if end is not _own_call.get()}
+        if not calls:
+            return
+        ends = [asyncio.wrap_future(end) for end in calls]
+        try:
+            await asyncio.wait(ends, timeout=CLOSE_GRACE)
+        finally:
+            for callback, task in filter(None, (self._running.pop(end, None) for end in calls)):
+                log.report(WARNING, "a callback of watch outlasts its member", callback=repr(callback))
+                if task is not None:
+                    with suppress(RuntimeError):  # its loop is closed
+                        task.get_loop().call_soon_threadsafe(task.cancel)
+        await asyncio.wait(ends, timeout=CLOSE_GRACE)
 
 
 class Subscription:
     """Makes the calls that ``list_calls`` returns for each change, one at a time, on one event loop.
 
-    A callback's result is awaited if ``is_awaited`` holds for it.
+    With ``watches`` it follows the rules of ``watch``, and otherwise those of ``subscribe``.
     """
 
-    def __init__(
-        self, feed: Feed, list_calls: Callable[[Change], Iterable[Call]], is_awaited: Callable[[object], bool]
-    ) -> None:
+    def __init__(self, feed: Feed, list_calls: ListCalls, watches: WatchCalls | None) -> None:
         self._feed = feed
         self._changes = feed.reader()
         self._list_calls = list_calls
-        self._is_awaited = is_awaited
-        self._task: asyncio.Task[None] | None = None
+        self._watches = watches
+        self._due: deque[Call] = deque()
         self._ended = False
+        self._finished = asyncio.Event()
 
     def begin(self) -> None:
         if not self._ended:
-            self._task = asyncio.get_running_loop().create_task(self._run())
+            self._context = copy_context()
+            # no callback runs on this task, so only a shutdown cancels it, as that of asyncio.run() does
+            self._sentinel = create_held_task(self._finished.wait())
+            self._sentinel.add_done_callback(self._on_sentinel_ended)
+            Worker(self._work, self._goes_on, self._spawn).wake()
 
     def end(self) -> None:
         """Stop: no callback is called anymore. Thread-safe and idempotent."""
         self._ended = True
         self._changes.close()
 
-    async def _run(self) -> None:
+    def _goes_on(self) -> bool:
+        return not (self._finished.is_set() or is_cancelled(self._sentinel))
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        return self._context.run(create_held_task, work)
+
+    def _on_sentinel_ended(self, sentinel: asyncio.Task[Any]) -> None:
+        if sentinel.cancelled() and not (self._ended or self._feed.closed):
+            log.warning("a subscription was cancelled while its member runs")
+        self.end()
+
+    async def _work(self) -> None:
         try:
-            async for change in self._changes:
-                for callback, argument in self._list_calls(change):
-                    if self._ended or not await self._call(callback, argument):
-                        return
+            while not self._ended:
+                if not self._due:
+                    self._due.extend(self._list_calls(await anext(self._changes)))
+                elif not await self._call(*self._due.popleft()):
+                    return
+        except StopAsyncIteration:
+            pass
         except StateError as error:
             log.error("a subscription has ended", reason=str(error))
+        finally:
+            self._context = copy_context()  # later calls see the variables that earlier ones have set
+        self._finished.set()
 
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
-        """Call the callback. Return False when the task was cancelled, even if the callback hid that."""
+        """Make a call, and return whether the next may use the same task.
+
+        Plain callbacks share one, so that other tasks never see a view half applied.
+        """
         task = asyncio.current_task()
-        try:
-            result: Any = callback(argument)
-            if self._is_awaited(result):
-                await result
-        except BaseException as error:
-            if is_own_end(error, task):
-                raise
+        assert task is not None, "the worker has one"
+        warning: asyncio.TimerHandle | None = None
+
+        def is_awaited(result: object) -> bool:
+            nonlocal warning
+            # a watch may return the task that it has started for a member, which runs until the removal
+            if inspect.isawaitable(result) and not (self._watches and _is_task(result)):
+                warning = task.get_loop().call_later(SLOW_CALL, _report_slow_call, callback)
+            return warning is not None
+
+        with _admit(self._watches, callback, task) as is_admitted:
+            if not is_admitted:
+                return True
+            _, error = await attempt(callback, argument, is_awaited=is_awaited)
+        if warning is not None:
+            warning.cancel()
+        is_stopped = is_cancelled(self._sentinel) or (self._watches and self._feed.closed)
+        if error is not None and not (is_stopped and isinstance(error, asyncio.CancelledError)):
             self._feed.callback_failed(callback, error)
-        return task is None or not task.cancelling()
+        return warning is None and not task.cancelling()
+
+
+def call_on_this_thread(feed: Feed, calls: Iterable[Call], watches: WatchCalls | None) -> None:
+    """Make the calls of a subscription of :mod:`rapid.blocking`, until they end."""
+    try:
+        for callback, argument in calls:
+            with _admit(watches, callback, None) as is_admitted:
+                try:
+                    if is_admitted:
+                        refuse_coroutine("callback", callback, callback(argument))
+                except BaseException as error:
+                    feed.callback_failed(callback, error)
+    except StateError as error:
+        log.error("a subscription has ended", reason=str(error))
+
+
+def _admit(
+    watches: WatchCalls | None, callback: object, task: asyncio.Task[Any] | None
+) -> AbstractContextManager[bool]:
+    return nullcontext(True) if watches is None else watches.admit(callback, task)
+
+
+def _is_task(result: object) -> bool:
+    return asyncio.isfuture(result) and hasattr(result, "get_coro")  # a task factory may use another class
+
+
+def _report_slow_call(callback: object) -> None:
+    log.report(
+        WARNING,
+        "a subscriber's callback delays all later calls",
+        callback=repr(callback),
+        seconds=SLOW_CALL,
+        remedy="give it a timeout, or start long work with asyncio.create_task()",
+    )

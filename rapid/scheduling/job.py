@@ -12,7 +12,7 @@ from logging import ERROR, WARNING
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
 
-from rapid.concurrency.tasks import is_own_end
+from rapid.concurrency.tasks import is_being_closed
 from rapid.errors import LeaseLost, SettingsError
 from rapid.log import log
 from rapid.runtime.services.clock import clock
@@ -110,7 +110,7 @@ class ScheduledJob:
         try:
             await self._job(to_datetime(tick, self._zone), token)
         except BaseException as error:
-            if isinstance(error, GeneratorExit) and is_own_end(error, task):
+            if isinstance(error, GeneratorExit) and is_being_closed(error, task):
                 raise
             lease = current.get()
             is_cancelled = isinstance(error, asyncio.CancelledError)

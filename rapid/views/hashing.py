@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from xxhash import xxh3_64_intdigest
 
-from rapid.arguments import require_whole
+from rapid.arguments import report_doubt, require_whole
 from rapid.callables import checked_plain, require_function
 from rapid.errors import PlacementError, SettingsError
 from rapid.overlay.age import AGE_KEY, find_joined
@@ -109,6 +109,9 @@ class HashRing:
         if identity is not None:
             if not isinstance(identity, str) or not identity:
                 raise SettingsError("identity", f"expected a metadata key, such as 'name', got {identity!r}")
+            if able and not any(member.metadata.get(identity) for _, member in able):
+                problem = f"no member has the metadata key {identity!r}, so keys follow the endpoints"
+                report_doubt("identity", problem)
             by_age = sorted((member for _, member in able), key=lambda m: (find_joined(m), m.endpoint))
             holders = {_name(member, identity): member for member in reversed(by_age)}
             able = [pair for pair in able if holders[_name(pair[1], identity)] is pair[1]]

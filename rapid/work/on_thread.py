@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from rapid.arguments import require_callable
-from rapid.callables import read_signature
+from rapid.callables import read_signature, seems_async
 from rapid.concurrency.threads import start_application_thread
 from rapid.concurrency.waiting import Event
 from rapid.errors import LeaseLost, SettingsError
@@ -63,7 +63,7 @@ class OnThread:
 
     def __init__(self, name: str, function: Callable[..., object], what: str, *, stops: bool = True) -> None:
         require_callable(name, function, what)
-        if any(map(inspect.iscoroutinefunction, (function, type(function).__call__))):
+        if seems_async(function):
             raise SettingsError(
                 name, f"{function!r} is async, and a thread cannot await it; give a plain function"
             )

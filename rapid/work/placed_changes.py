@@ -8,7 +8,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic, Self
 
-from rapid.errors import SettingsError
+from rapid.concurrency.calling import attempt_apart
+from rapid.errors import SettingsError, StateError
 from rapid.overlay.member import Endpoint
 from rapid.runtime.services.clock import clock
 from rapid.views.hashing import Key
@@ -135,18 +136,19 @@ class PlacedChanges(Generic[Key]):
         if not eligible.members:
             return dict.fromkeys(self.table)
         while True:
-            try:
-                members = await self._place(eligible)
+            members, error = await attempt_apart(self._place, eligible)
+            if error is None:
                 break
-            except Exception as error:
-                if job.retry is None:
-                    raise
-                failures += 1
-                self._reporter.placement_failed(view.version, error)
-                if len(self._views) > 1:
-                    return None
-                self._give_up_at = -inf  # as soon as a newer view comes
-                await asyncio.sleep(retry_pause(job.retry, failures))
+            if isinstance(error, asyncio.CancelledError):
+                error = StateError(f"{self._place!r} was cancelled by code outside this library")
+            if job.retry is None or not isinstance(error, Exception):
+                raise error
+            failures += 1
+            self._reporter.placement_failed(view.version, error)
+            if len(self._views) > 1:
+                return None
+            self._give_up_at = -inf  # as soon as a newer view comes
+            await asyncio.sleep(retry_pause(job.retry, failures))
         if not isinstance(members, Mapping):
             raise SettingsError(
                 "names", f"it returned {members!r} for view {view.version}; expected a mapping"

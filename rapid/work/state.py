@@ -70,6 +70,8 @@ class BlockState(Generic[Key]):
         """The items that ``view`` gives to this member, by their names on the wire."""
         self.paused = False
         """Whether the quorum is lost."""
+        self.main: asyncio.Task[None] | None = None
+        """The block's own task. No function of the application runs on it."""
         self.stopped = False
         """Whether the block takes no more items."""
         self.hung = False

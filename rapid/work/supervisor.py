@@ -94,6 +94,7 @@ class Supervisor(Generic[Key]):
         self._failure: BaseException | None = None
         self._body = asyncio.current_task()
         """The task that entered the block, until it exits."""
+        self._earlier_cancellations = 0 if self._body is None else self._body.cancelling()
 
     def enter(self) -> None:
         """Announce the offer and begin to follow the views."""
@@ -110,13 +111,13 @@ class Supervisor(Generic[Key]):
             client.acquire(self)
             state.announce().add_done_callback(self._check_announcement)
         self._reporter.start()
-        self._main = start_task(state.loop, self._run())
+        self._main = state.main = start_task(state.loop, self._run())
 
     async def exit(self, error: BaseException | None) -> None:
         """Hand off all items, wait until their functions have ended, and raise the block's failure."""
         body, self._body = self._body, None
         interrupted = isinstance(error, asyncio.CancelledError)
-        if self._failure is not None and body is not None and body.uncancel() > 0:
+        if self._failure is not None and body is not None and body.uncancel() > self._earlier_cancellations:
             interrupted = False  # the application has cancelled it as well
         self._begin_retiring(hurry=error is not None)
         try:

@@ -9,7 +9,7 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic, Self
 
-from rapid.concurrency.tasks import is_own_end
+from rapid.concurrency.tasks import is_being_closed, is_cancelled
 from rapid.errors import LeaseLost, StateError
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.lease import Lease, current
@@ -269,9 +269,25 @@ class Term(Generic[Key]):
             self.reporter.failed(self.item, failure, failures)
             if failures == block.job.move_after:
                 self.reporter.declined(self.item, moves=block.decline(self.item))
-            await asyncio.sleep(pause)
+            await self._pause(task, clock() + pause)
             if self.loss is None:
                 self.token = block.token
+
+    def _is_stopped(self, task: Task) -> bool:
+        """Return whether the library or a shutdown has cancelled a task, and not just its function."""
+        return self.tasks[task] or self.block.main is None or is_cancelled(self.block.main)
+
+    async def _pause(self, task: Task, until: float) -> None:
+        """Wait for the next attempt, and discard the cancellations that the last one has left."""
+        while True:
+            try:
+                await asyncio.sleep(until - clock())
+                break
+            except asyncio.CancelledError:
+                if self._is_stopped(task):
+                    raise
+        while task.uncancel():
+            pass
 
     async def _attempt(self, task: Task) -> Exception | None:
         """Call ``restore`` if it is due, then ``run``. Return the error, if any."""
@@ -295,9 +311,9 @@ class Term(Generic[Key]):
                 self.tasks[task] = True
                 self.lapse()
         except BaseException as error:
-            if is_own_end(error, task):
-                raise
             cancelled = isinstance(error, asyncio.CancelledError)
+            if is_being_closed(error, task) or (cancelled and self._is_stopped(task)):
+                raise
             what = "was cancelled by code outside this library" if cancelled else f"raised {error!r}"
             failure = StateError(f"{job.run if self.restored else job.restore!r} {what}")
             failure.__cause__ = error

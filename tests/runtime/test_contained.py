@@ -113,9 +113,11 @@ async def test_a_subscription_whose_task_is_cancelled_ends_though_its_callback_r
         before = asyncio.all_tasks()
         cluster.subscribe(callback)
         await entered.wait()
-        (task,) = asyncio.all_tasks() - before
-        task.cancel()
-        await asyncio.wait([task])
+        tasks = asyncio.all_tasks() - before
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+        assert asyncio.all_tasks() == before
 
 
 def test_a_loop_that_ends_ends_its_subscriptions() -> None:

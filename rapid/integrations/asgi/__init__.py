@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
@@ -13,7 +12,7 @@ from urllib.parse import quote, unquote
 
 import rapid
 from rapid.arguments import require_bool, require_whole
-from rapid.callables import require_function
+from rapid.callables import require_function, seems_async
 from rapid.durations import Duration, require_seconds
 from rapid.errors import (
     HandlerError,
@@ -186,7 +185,7 @@ class ShardMiddleware:
         if stream is not None:
             require_function("stream", stream, 1, "a function that takes the ASGI scope")
         for field, function in (("key", key), ("stream", stream)):
-            if inspect.iscoroutinefunction(function):
+            if seems_async(function):
                 raise SettingsError(
                     field, f"{function!r} is async; give a plain function that takes the ASGI scope"
                 )
