@@ -8,11 +8,11 @@ from typing import NamedTuple
 
 from rapid.bench.experiments import NOISE
 from rapid.bench.origin import AFTER, BEFORE
-from rapid.bench.ratio import FEWEST_RUNS, difference, estimate_ratio
+from rapid.bench.ratio import FEWEST_RUNS, estimate_ratio, format_change
 from rapid.bench.results import FAULTS
 from rapid.bench.runs import Run
 from rapid.bench.sections import Cell, Section, sections
-from rapid.bench.tables import NOTHING, find_title, spread
+from rapid.bench.tables import find_title, spread
 from rapid.errors import RapidError
 
 HEADLINES = {
@@ -42,6 +42,12 @@ class Pair(NamedTuple):
             return self.before.column(name), self.after.column(name)
         before, after = ([each[name] for each in cell.all_values if name in each] for cell in self)
         return before, after
+
+    def compare(self, name: str) -> tuple[str, str, str]:
+        """Return the change of the median, the ratio and the verdict for one result."""
+        samples = self.read(name)
+        ratio = estimate_ratio(*samples)
+        return format_change(*samples), str(ratio), ratio.verdict
 
     @property
     def _uses_all(self) -> bool:
@@ -114,14 +120,14 @@ def tabulate_ratios(found: Iterable[Section]) -> list[list[str]]:
         name = find_headline(section.conditions.experiment)
         for pair in pair_series(section):
             if not pair.after.runs[0].measurements:  # a script's cases are no variants of each other
-                ratio = estimate_ratio(*pair.read(name))
+                _, ratio, verdict = pair.compare(name)
                 case = [
                     section.case,
                     str(pair.after.nodes),
                     _qualify(pair.after.name, pair.after),
                     _shorten(pair),
                 ]
-                rows.append([*case, find_title(name), str(ratio), ratio.verdict, pair.note])
+                rows.append([*case, find_title(name), ratio, verdict, pair.note])
     return rows
 
 
@@ -203,8 +209,6 @@ def comparison(pairs: Iterable[Pair]) -> list[list[str]]:
         # the load of other programs is no result, and the note has it
         names = [name for name in before if name in after and name != "others_cpu"]
         for name in names or [*before, *after, find_headline(new.experiment)][:1]:
-            samples = pair.read(name)
-            ratio, change = estimate_ratio(*samples), str(difference(*samples)) if all(samples) else NOTHING
             case = [new.experiment, system, str(new.nodes), find_title(name)]
-            rows.append([*case, *map(spread, samples), change, str(ratio), ratio.verdict, pair.note])
+            rows.append([*case, *map(spread, pair.read(name)), *pair.compare(name), pair.note])
     return rows

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_left, bisect_right
+from collections import Counter
 from collections.abc import Sequence
+from itertools import pairwise
 from statistics import NormalDist, fmean, median, variance
 from typing import NamedTuple
 
@@ -21,40 +24,16 @@ _FEWEST_EQUAL = 5
 """The runs after which counts that never varied are taken to be constant."""
 _NEGLIGIBLE = 0.03
 """Smaller differences also come from the lengths of paths and the layout of memory."""
-_LIKELY, _CLEAR = 0.1, 0.02
-"""The p-values below which a difference is called likely and clear."""
+_MOST_EXACT = 50
+"""The most runs of both samples for which the rank test counts all permutations."""
 
 
-class Difference(NamedTuple):
-    """How the median of one sample differs from that of another."""
-
-    share: float | None
-    """The change relative to the first median. None when that is 0."""
-    luck: float
-    """The p-value: the probability of such a difference if both samples had the same distribution."""
-
-    def __str__(self) -> str:
-        if self.share is None:
-            return NOTHING
-        return f"{100 * self.share:+.0f} %"
-
-    @property
-    def certainty(self) -> str:
-        """The significance of the difference, as text."""
-        degree = "clear" if self.luck < _CLEAR else "likely" if self.luck < _LIKELY else "not sure"
-        return f"{degree} (p = {self.luck:.2g})"
-
-
-def difference(before: Sequence[float], after: Sequence[float]) -> Difference:
-    """Compare two samples, neither of them empty, by their medians and the rank test of Mann and Whitney."""
+def format_change(before: Sequence[float], after: Sequence[float]) -> str:
+    """Return the change of the median in per cent, or a dash if there is none to divide by."""
+    if not (before and after):
+        return NOTHING
     first, second = median(before), median(after)
-    share = 0.0 if first == second else (second - first) / first if first else None
-    wins = sum((a > b) + (a == b) / 2 for a in before for b in after)
-    pairs = len(before) * len(after)
-    deviation = math.sqrt(pairs * (len(before) + len(after) + 1) / 12)
-    # the normal distribution is continuous and the number of wins is not: hence one half less
-    distance = max(0.0, abs(wins - pairs / 2) - 0.5) / deviation
-    return Difference(share, 2 * NormalDist().cdf(-distance))
+    return "+0 %" if first == second else f"{100 * (second - first) / first:+.0f} %" if first else NOTHING
 
 
 class Ratio(NamedTuple):
@@ -76,8 +55,8 @@ def estimate_ratio(before: Sequence[float], after: Sequence[float]) -> Ratio:
         return Ratio(None, None, "no successful run to compare")
     runs = min(len(before), len(after))
     if min(*before, *after) <= 0:
-        is_clear = difference(before, after).luck < _CLEAR
-        return Ratio(None, None, _name_direction(fmean(after) - fmean(before)) if is_clear else UNDECIDED)
+        excess, chance = compare_ranks(before, after)
+        return Ratio(None, None, _name_direction(excess) if chance < 1 - CONFIDENCE else UNDECIDED)
     first, second = ([math.log(value) for value in sample] for sample in (before, after))
     shift = fmean(second) - fmean(first)
     are_constant = runs >= FEWEST_RUNS and len({*before}) == len({*after}) == 1 and before[0] != after[0]
@@ -88,6 +67,26 @@ def estimate_ratio(before: Sequence[float], after: Sequence[float]) -> Ratio:
     verdict = _name_direction(shift) if abs(shift) > _NEGLIGIBLE else "nearly equal"
     interval = math.exp(shift - margin), math.exp(shift + margin)
     return Ratio(math.exp(shift), interval, verdict if abs(shift) > margin + 1e-12 else UNDECIDED)
+
+
+def compare_ranks(before: Sequence[float], after: Sequence[float]) -> tuple[int, float]:
+    """Return by how much ``after`` outranks ``before``, and the p-value of Mann and Whitney, with ties."""
+    pooled, size = sorted([*before, *after]), len(after)
+    # twice the distance from the middle rank, which is a whole number for tied values too
+    ranks = {one: bisect_left(pooled, one) + bisect_right(pooled, one) - len(pooled) for one in pooled}
+    if not (excess := sum(ranks[one] for one in after)):
+        return 0, 1.0
+    if len(pooled) > _MOST_EXACT:
+        deviation = math.sqrt(variance([ranks[one] for one in pooled]) * len(before) * size / len(pooled))
+        # half a step of the sum, which ties make coarse
+        correction = min(high - low for low, high in pairwise(ranks.values())) / 2
+        return excess, 2 * NormalDist().cdf(-max(0.0, abs(excess) - correction) / deviation)
+    sums = [Counter({0: 1}), *(Counter[int]() for _ in after)]  # by the number of chosen runs
+    for one in pooled:
+        for chosen in reversed(range(size)):
+            sums[chosen + 1].update({total + ranks[one]: ways for total, ways in sums[chosen].items()})
+    extreme = sum(ways for total, ways in sums[size].items() if abs(total) >= abs(excess))
+    return excess, extreme / math.comb(len(pooled), size)
 
 
 def _name_direction(shift: float) -> str:

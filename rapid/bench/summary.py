@@ -7,19 +7,18 @@ from dataclasses import replace
 from operator import truediv
 from statistics import median
 
-from rapid.bench.comparison import find_headline
-from rapid.bench.ratio import difference
+from rapid.bench.comparison import Pair, find_headline
 from rapid.bench.sections import Cell, Conditions, Section, tell_apart
 from rapid.bench.tables import NOTHING, find_title, spread
 
 HEADER = (
     *("experiment", "conditions", "N", "measured", "best", "median", "next", "median"),
-    *("difference", "how sure", "failed or disturbed runs"),
+    *("difference", "ratio", "how sure", "failed or disturbed runs"),
 )
 INTRODUCTION = (
     "The best system of each experiment and size has the smallest share of failed runs, and then the smallest"
-    " median. The difference is its lead over the next system, and p is the probability of such a lead by"
-    " chance. Simulated systems are not ranked."
+    " median. The difference, the ratio and the verdict compare the next system with the best. Where the runs"
+    " cannot tell them apart, their order may be chance. Simulated systems are not ranked."
 )
 
 
@@ -68,7 +67,6 @@ def _lead(ranked: Sequence[Cell], name: str, failures: Mapping[Cell, tuple[int, 
             spread(cell.column(name)),
         )
     if len(ranked) < 2:
-        yield from [""] * (6 - 2 * len(ranked))
+        yield from [""] * (7 - 2 * len(ranked))
     else:
-        lead = difference(ranked[0].column(name), ranked[1].column(name))
-        yield from (str(lead), lead.certainty)
+        yield from Pair(ranked[0], ranked[1]).compare(name)

@@ -7,33 +7,41 @@ from pathlib import Path
 
 import pytest
 
-from rapid.bench.ratio import difference
+from rapid.bench.comparison import comparison, pair_series
+from rapid.bench.ratio import UNDECIDED, format_change
 from rapid.bench.runs import load
 from rapid.bench.sections import sections
 from rapid.bench.store import Store
 from rapid.bench.summary import summary
+from rapid.bench.tables import NOTHING
 from rapid.cli import main
 
-from .fakes import ORIGIN, bootstrap_of_three
+from .fakes import ORIGIN, bootstrap_of_three, timed_bootstrap
 
 
 @pytest.mark.parametrize(
-    ("before", "after", "shown", "certainty"),
+    ("before", "after", "shown"),
     [
-        ([1.0, 1.1, 1.2, 1.3, 1.4], [2.4, 2.5, 2.6, 2.7, 2.8], "+117 %", "clear (p = 0.012)"),
-        ([2.0, 2.1, 2.2], [1.0, 1.1, 1.2], "-48 %", "likely (p = 0.081)"),
-        ([1.0], [2.0], "+100 %", "not sure (p = 1)"),
-        ([1.0, 2.0, 3.0], [1.0, 2.0, 3.0], "+0 %", "not sure (p = 1)"),
+        ([1.0, 1.1, 1.2, 1.3, 1.4], [2.4, 2.5, 2.6, 2.7, 2.8], "+117 %"),
+        ([2.0, 2.1, 2.2], [1.0, 1.1, 1.2], "-48 %"),
+        ([0.0, 0.0], [0.0, 0.0], "+0 %"),
+        ([0.0, 0.0], [1.0, 2.0], NOTHING),
     ],
 )
-def test_a_difference(before: list[float], after: list[float], shown: str, certainty: str) -> None:
-    found = difference(before, after)
-    assert (str(found), found.certainty) == (shown, certainty)
+def test_a_difference(before: list[float], after: list[float], shown: str) -> None:
+    assert format_change(before, after) == shown
 
 
-def test_a_share_of_nothing_is_not_shown() -> None:
-    assert difference([0.0, 0.0], [1.0, 2.0]).share is None
-    assert difference([0.0, 0.0], [0.0, 0.0]).share == 0
+@pytest.mark.parametrize(("slower", "verdict"), [((1.3, 1.5, 1.9), UNDECIDED), ((3.0, 3.1, 3.3), "higher")])
+def test_the_summary_and_compare_give_one_verdict(store, slower, verdict):
+    session = store.session(ORIGIN)
+    for ours, theirs in zip((1.0, 1.1, 1.2), slower, strict=True):
+        timed_bootstrap(store, session, ours)
+        timed_bootstrap(store, session, theirs, system="kinship")
+    (section,) = sections(load(store), compare_commits=False)
+    _, [row] = summary([section])
+    assert row[-4:-1] == comparison(pair_series(section))[0][-4:-1]
+    assert row[-2] == verdict
 
 
 def test_the_summary_names_the_best_and_the_next(tmp_path: Path) -> None:
@@ -45,7 +53,7 @@ def test_the_summary_names_the_best_and_the_next(tmp_path: Path) -> None:
         _, [row] = summary(sections(load(store), compare_commits=False))
     assert row[:4] == ["bootstrap (warm)", "settle 1", "3", "seconds until all see all"]
     assert {row[4], row[6]} == {"rapid 1", "kinship 1"}
-    assert row[-3:-1] == ["+0 %", "not sure (p = 1)"]
+    assert (row[-4], row[-2]) == ("+0 %", UNDECIDED)
 
 
 def test_two_commits_are_compared(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

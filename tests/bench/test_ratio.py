@@ -11,7 +11,7 @@ import pytest
 from rapid.bench.checkout import ROOT
 from rapid.bench.comparison import tabulate_ratios
 from rapid.bench.origin import AFTER, BEFORE
-from rapid.bench.ratio import UNDECIDED, estimate_ratio
+from rapid.bench.ratio import UNDECIDED, compare_ranks, estimate_ratio
 from rapid.bench.runs import load
 from rapid.bench.sections import sections
 from rapid.bench.store import Store
@@ -53,12 +53,19 @@ def test_ten_noisy_runs_find_30_percent_and_nothing_else(factor, verdict):
         ([2] * 5, [2] * 5, UNDECIDED),
         ([0] * 5, [1, 2, 1, 3, 1], "higher"),
         ([0] * 5, [0, 0, 1, 0, 0], UNDECIDED),
+        ([1] * 12, [0] * 11 + [99], "lower"),
         ([100, 100.1, 100.2], [101, 101.1, 101.2], "nearly equal"),
         ([1], [], "no successful run"),
     ],
 )
 def test_few_runs_counts_and_zeros(before, after, verdict):
     assert estimate_ratio(before, after).verdict.startswith(verdict)
+
+
+@pytest.mark.parametrize(("runs", "ones", "tolerance"), [(5, 5, 1e-9), (20, 7, 1e-9), (40, 6, 0.4)])
+def test_the_rank_test_of_two_values_is_fishers(runs, ones, tolerance):
+    _, chance = compare_ranks([0] * runs, [1] * ones + [0] * (runs - ones))
+    assert chance == pytest.approx(2 * math.comb(runs, ones) / math.comb(2 * runs, ones), rel=tolerance)
 
 
 def test_variants_are_divided_by_the_defaults_and_their_failures_show(store):
