@@ -135,13 +135,13 @@ def test_after_a_lapse_clearance_goes_first_then_a_claim_and_then_age(answer, is
     assert me.witness.has_claim is resumes
 
 
-@pytest.mark.parametrize("has_claim", [False, True])
+@pytest.mark.parametrize("has_claim", [False, True, None], ids=["no", "yes", "an older version"])
 def test_a_younger_rival_is_waited_for_only_while_it_has_a_claim(has_claim):
     me = beside_sibling()
     me.hears_sibling(cleared=True, has_claim=True)
     me.hears_sibling(has_claim=has_claim)
     assert not me.is_cleared_after(int(WAIT))
-    assert me.is_cleared_after(2) is not has_claim
+    assert me.is_cleared_after(2) is (has_claim is False)
 
 
 def test_an_answer_from_before_a_lapse_does_not_count():
@@ -169,6 +169,30 @@ def test_a_claim_ends_like_a_clearance_and_no_lapse_restores_it(event):
     assert me.witness.has_claim is False
     me.now, me.siblings = me.now + 60, ()
     assert not me.is_cleared_after(int(WAIT))
+
+
+def test_the_reason_names_each_rival_and_the_option():
+    me = Pod()
+    me.siblings = [Sibling(address, True, True) for address in (B, C)]
+    me.lists(A, times=INFORMED)
+    assert f"{B}, {C}" in me.obstacle
+    assert "pass search_namespace=False" in me.obstacle
+
+
+def test_the_reason_names_a_failed_look_up():
+    me = Pod()
+    me.lists(A, B)
+    me.witness.on_list([], me.now, me.now)
+    assert "look-up has failed" in me.obstacle
+
+
+def test_the_answers_of_listed_replicas_are_left_to_the_census():
+    me = beside_sibling()
+    assert not me.witness.siblings.on_ack(ProbeAck(A, STRANGER, me.asked[A], HERE, 7, 0, 3), me.now)
+
+
+def test_a_platform_without_a_search_needs_none():
+    assert Replica().take_census(A, B).is_cleared
 
 
 def test_a_joiner_has_no_claim():

@@ -117,3 +117,10 @@ def test_late_gossip_of_a_former_member_is_only_counted(token: str | None) -> No
     for count in (1, 2):
         assert not answers(process, GossipBatch(at(8), HERE, 6), token)
         assert process.node.stats["late_gossip"] == count
+
+
+def test_a_member_that_has_lapsed_answers_with_its_claim(token: str | None) -> None:
+    process = member(witness_wait=10.0)
+    process.node._context.witness._is_cleared = True
+    (ack,) = answers(process, Probe(at(5), ANY_NODE, 5, None, 0, 0), token)
+    assert (ack.cleared, ack.has_claim) == (False, True)
