@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import product
+from itertools import pairwise, product
+from math import inf
 from typing import Any
 
 from rapid.agent.values import KINDS, field_name, read_setting, suggest
 from rapid.bench.embedded.settings import slow_settings
+from rapid.durations import parse_seconds
 from rapid.errors import RapidError, SettingsError
 from rapid.settings import Settings
 
 Changes = Mapping[str, Any]
 """Values of settings, by name."""
 _EXAMPLE = "k=5,10,15 or, for settings that change together, k/h/l=5/4/2,10/9/3"
+_AMOUNT = re.compile(r"(\d+\.?\d*|\.\d+)\s*([^\W\d]*)")
+_NEAR, _FAR = 10, 50
+"""The factors between neighbours in a sweep that are usual, and that suggest a missing unit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,8 +45,11 @@ def name_deviation(label: str, changes: Changes, defaults: Changes) -> str:
     return str(Variant(kept))
 
 
-def parse_axis(text: str) -> list[Changes]:
-    """Return the alternatives in one ``--vary``. Raises ValueError, which names the cause."""
+def parse_axis(text: str, warn: Callable[[str], None] = lambda _: None) -> list[Changes]:
+    """Return the alternatives in one ``--vary``. Raises ValueError, which names the cause.
+
+    Values with two readings are refused if the literal one is implausible, and otherwise cause a warning.
+    """
     left, equals, right = text.partition("=")
     if not equals or "=" in right:
         raise ValueError(f"{text!r}: expected {_EXAMPLE}; repeat --vary for further settings")
@@ -54,7 +63,48 @@ def parse_axis(text: str) -> list[Changes]:
         if len(values := item.split("/")) != len(names):
             raise ValueError(f"{item!r}: expected one value for each of {'/'.join(names)}")
         axis.append({name: read_setting(name, value) for name, value in zip(names, values, strict=True)})
+    for place, name in enumerate(names):
+        column = [item.split("/")[place].strip() for item in right.split(",")]
+        if len(names) == 1:  # otherwise a stray comma leaves a value missing
+            _check_commas(name, column, warn)
+        if KINDS[name] is not int:
+            _check_units(name, column, warn)
     return axis
+
+
+def _check_commas(name: str, values: Sequence[str], warn: Callable[[str], None]) -> None:
+    """Look for a comma within a number, as in ``0,05`` and ``1,000``."""
+    is_time = KINDS[name] is not int
+    for first, second in pairwise(values):
+        if not first.isdecimal() or not (digits := re.fullmatch(r"(\d+)\D*", second)):
+            continue
+        problem = f"{name}={first},{second} lists two values; write a single number without a comma"
+        is_padded = len(first) == len(digits[1])  # as by seq -w
+        if re.fullmatch(r"0\d+" if is_time else r"0\d\d", digits[1]) and not is_padded:
+            raise ValueError(f"{problem}, or two without a leading zero")
+        if is_time and first == "0" and second.isdecimal():
+            warn(f"--vary {problem}, as in 0.{second}")
+
+
+def _check_units(name: str, values: Sequence[str], warn: Callable[[str], None]) -> None:
+    """Look for numbers that may be meant to share the unit of another value, as in ``50,200ms``."""
+    matches = filter(None, map(_AMOUNT.fullmatch, values))
+    amounts = [(float(one[1]), one[2]) for one in matches if 0 < float(one[1]) < inf]
+    bare = [number for number, unit in amounts if not unit]
+    scaled = [(number, parse_seconds(f"1{unit}")) for number, unit in amounts if unit]
+    if not bare or all(scale == 1 for _, scale in scaled):
+        return
+    as_seconds = _measure_gap(bare, [number * scale for number, scale in scaled])
+    as_shared = _measure_gap(bare, [number for number, _ in scaled])
+    problem = f"{name}={','.join(values)}: a number without a unit means seconds; give each value its unit"
+    if as_seconds >= _FAR and as_shared <= _NEAR and getattr(Settings.lan(), name) not in bare:
+        raise ValueError(problem)
+    warn(f"--vary {problem}")
+
+
+def _measure_gap(some: Sequence[float], others: Sequence[float]) -> float:
+    """Return the smallest factor between two groups of positive numbers."""
+    return min(max(pair) / min(pair) for pair in product(some, others))
 
 
 def combine(axes: Sequence[Sequence[Changes]]) -> list[Variant]:

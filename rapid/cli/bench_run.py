@@ -422,7 +422,7 @@ def _spread(text: str) -> float:
 
 def _axis(text: str) -> list[sweep.Changes]:
     try:
-        return sweep.parse_axis(text)
+        return sweep.parse_axis(text, _warn)
     except ValueError as problem:
         raise argparse.ArgumentTypeError(str(problem)) from problem
 
