@@ -94,7 +94,10 @@ def _combined(nodes: int, runs: Sequence[Run]) -> Measured:
             found.setdefault(name, []).append(value)
     crashed = count_victims(nodes, options) if crashes else 0
     figures = {name: median(values) for name, values in found.items()}
-    return Measured(nodes, len(alike), crashed, options["settle"], figures)
+    # a crash comes a random time after the pause
+    ends = [(run.at("formed"), run.at("killed")) for run in alike]
+    pauses = [killed.at - formed.at for formed, killed in ends if formed and killed]
+    return Measured(nodes, len(alike), crashed, median(pauses or [options["settle"]]), figures)
 
 
 def _figures(run: Run) -> Iterator[tuple[str, float]]:

@@ -66,6 +66,7 @@ async def freeze(trial: Trial, options: Options) -> None:
 
 
 async def _lose(trial: Trial, options: Options, how: Callable[[Sequence[AgentProcess]], None]) -> None:
+    await trial.delay_fault()
     victims = trial.choose_victims(count_victims(trial.nodes, options))
     trial.measure("killed")
     how(victims)

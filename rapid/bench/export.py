@@ -81,6 +81,7 @@ def _identify(run: Run) -> Row:
         "variant": run.variant or None,
         "nodes": run.nodes,
         "number": run.number,
+        "seed": None if run.measurements else run.seed,  # a script has its own
         "simulated": run.is_simulated,
         "outcome": run.outcome,
         "disturbed": any(map(is_disturbed, phases)),

@@ -56,6 +56,7 @@ def noise(percent: int) -> Callable[[Trial, Mapping[str, float]], Awaitable[None
     async def run(trial: Trial, options: Mapping[str, float]) -> None:
         await trial.form()
         await trial.wait(options["settle"], "settling")
+        await trial.delay_fault()
         trial.drop_everywhere(percent)
         await trial.wait(options["fault"], f"{percent} % loss on all links")
         trial.measure("healed")
@@ -74,6 +75,7 @@ def noise(percent: int) -> Callable[[Trial, Mapping[str, float]], Awaitable[None
 async def _form(trial: Trial, options: Mapping[str, float]) -> None:
     await trial.form(with_faulty=True)
     await trial.wait(options["settle"], "settling")
+    await trial.delay_fault()
 
 
 async def _heal(trial: Trial, options: Mapping[str, float]) -> None:

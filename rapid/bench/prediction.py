@@ -8,6 +8,7 @@ from dataclasses import replace
 from rapid.agent.fleet import Overdue
 from rapid.bench.embedded.settings import slow_settings
 from rapid.bench.experiments import SEQUENCES, count_victims
+from rapid.bench.fault_delay import draw_delays
 from rapid.bench.meter import Moment
 from rapid.bench.peers import named
 from rapid.bench.progress import Progress
@@ -36,7 +37,7 @@ class Prediction:
         processors = replace(
             Processors.measured(cores=cores), prompt_timers=True, connections=MAX_CONNECTIONS
         )
-        self.world = World(plan.number, settings, processors=processors)
+        self.world = World(plan.seed, settings, processors=processors)
         voters = min(named(plan.system.removesuffix("-model")).voters or plan.nodes, plan.nodes)
         self.world.add_members(voters)
         if voters < plan.nodes:
@@ -53,6 +54,7 @@ class Prediction:
         if experiment in SEQUENCES:
             self._record("settled")
         if count := count_victims(self._plan.nodes, options):
+            world.run(next(draw_delays(self._plan.seed, world.settings.probe_interval)))
             victims = world.hosts[-count:]
             self._killed = {host.index: world.now for host in victims}
             self._record("killed")

@@ -6,8 +6,8 @@ import asyncio
 import json
 import sys
 import time
-from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
@@ -61,11 +61,12 @@ def run_plans(
     """
     plans = list(plans)
     origins = {False: testbed.origin} | ({True: baseline.testbed.origin} if baseline else {})
-    finished = {plan for origin in origins.values() if resume for plan in _finished(store, origin).values()}
+    stored = [plan for origin in origins.values() for plan in _finished(store, origin).values()]
+    finished = set(stored if resume else ())
     pending = [plan for plan in plans if _normalize(plan, origins[plan.is_baseline]) not in finished]
     outcomes = +Counter({STORED: len(plans) - len(pending)})
     with Progress(len(pending)) as progress:
-        for plan in pending:
+        for plan in _choose_seeds(pending, stored, origins):
             progress.begin(str(plan))
             seconds = LIMIT * plan.layout.slow if limit is None else limit
             where, key = baseline if baseline and plan.is_baseline else (testbed, session)
@@ -86,6 +87,21 @@ def load_results(
     return list(load(store, keys))
 
 
+def _choose_seeds(
+    plans: Iterable[Plan], stored: Iterable[Plan], origins: Mapping[bool, Origin]
+) -> Iterator[Plan]:
+    """Give each plan a seed that its series has not used, since the statistics assume independent runs."""
+    used = defaultdict[Plan, set[int]](set)
+    for plan in stored:
+        used[replace(plan, number=0)].add(plan.seed)
+    for plan in plans:
+        seeds, seed = used[replace(_normalize(plan, origins[plan.is_baseline]), number=0)], plan.number
+        while seed in seeds:
+            seed += 1
+        seeds.add(seed)
+        yield replace(plan, seed_offset=seed - plan.number)
+
+
 def _finished(store: Store, origin: Origin) -> dict[int, Plan]:
     """Return the plans that have a result from the same code and circumstances, by the id of the run.
 
@@ -93,8 +109,8 @@ def _finished(store: Store, origin: Origin) -> dict[int, Plan]:
     """
     origins, finished = store.origins(), {}
     for record in store.records(
-        "select id, session, sources, experiment, system, version, nodes, number, variant, options, changes"
-        " from runs where outcome in (?, ?)",
+        "select id, session, sources, experiment, system, version, nodes, number, variant, options, changes,"
+        " coalesce(seed - number, 0) as seed_offset from runs where outcome in (?, ?)",
         OK,
         FAILED,
     ):
@@ -225,7 +241,7 @@ def _simulate(plan: Plan, origin: Origin, store: Store, run: int) -> tuple[str, 
     settings = slow_settings(1.0, 0.0, dict(plan.changes))
     try:
         processes, moments = simulated.EXPERIMENTS[plan.experiment](
-            plan.nodes, plan.number, dict(plan.options), settings
+            plan.nodes, plan.seed, dict(plan.options), settings
         )
     except RapidError as broken:
         store.end(run, FAILED, str(broken))

@@ -75,6 +75,8 @@ class Run:
     sources: str | None = None
     id: int = 0
     begun: float = 0.0
+    seed: int | None = None
+    """Formats 1 to 5 have none."""
 
     @property
     def is_own(self) -> bool:
@@ -145,7 +147,7 @@ def load(store: Store, only: Container[int] | None = None) -> Iterator[Run]:
     origins = store.origins()
     found = store.records(
         "select id, session, experiment, system, version, nodes, number, options, variant, outcome, problem,"
-        " changes, settings, sources, begun from runs order by id"
+        " changes, settings, sources, begun, seed from runs order by id"
     )
     for record in found:
         key, origin = record["id"], origins[record.pop("session")]

@@ -144,6 +144,7 @@ pragma user_version = 6;
 
 -- On other systems than Linux, samples have no pss, and moments have no bytes or packets.
 alter table sessions add column platform text not null default 'Linux' /* kernel is its version */;
+alter table runs add column seed integer /* of the random choices; null: its number */;
 """
 MIGRATIONS = (_TO_FORMAT_2, _TO_FORMAT_3, _TO_FORMAT_4, _TO_FORMAT_5, _TO_FORMAT_6)
 FORMAT = 1 + len(MIGRATIONS)

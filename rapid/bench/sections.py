@@ -65,11 +65,12 @@ class Cell:
         self.name = runs[0].describe() + suffix
         self.label = runs[0].describe(with_version=True) + suffix
         self.nodes = runs[0].nodes
+        stored, runs = len(runs), list(_drop_copies(runs))
         self.runs = runs
         self.counted = [run for run in runs if run.counts]
         """Runs that were neither missing nor interrupted."""
         self.successful = [run for run in runs if run.outcome == OK]
-        outcomes = Counter(map(name_outcome, runs))
+        outcomes = Counter(map(name_outcome, runs)) + Counter(repeated=stored - len(runs))
         self.failed, self._spoiled = outcomes[FAILED], outcomes[SPOILED]
         self.outcome = ", ".join(
             _format_count(count, outcome)
@@ -203,6 +204,16 @@ def _unify_labels(runs: Sequence[Run]) -> Iterator[Run]:
     for run in runs:
         model = models[identify(run)]
         yield replace(run, variant=model.variant, changes=model.changes)
+
+
+def _drop_copies(runs: Iterable[Run]) -> Iterator[Run]:
+    """Yield each simulation of a series once. Older files and simultaneous commands repeat their seeds."""
+    seen = set()
+    for run in runs:
+        course = run.seed or run.number, run.outcome, *(moment.at for moment in run.moments)
+        if not (run.is_simulated and run.counts and course in seen):
+            yield run
+        seen.add(course)
 
 
 def _format_count(count: int, outcome: str) -> str:

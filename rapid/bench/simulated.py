@@ -6,6 +6,7 @@ Time is virtual and computation takes none of it, so the results show the protoc
 from __future__ import annotations
 
 from rapid.bench.experiments import Options, count_victims
+from rapid.bench.fault_delay import draw_delays
 from rapid.bench.meter import Moment
 from rapid.bench.store import Process
 from rapid.bench.trial import FOUNDER, JOINER
@@ -40,7 +41,7 @@ def freeze(nodes: int, seed: int, options: Options, settings: Settings | None = 
 
 def _lose(nodes: int, seed: int, options: Options, settings: Settings | None, *, silent: bool) -> Measured:
     world, moments = _formed(nodes, seed, options, settings)
-    world.run(options["settle"])
+    world.run(options["settle"] + next(draw_delays(seed, world.settings.probe_interval)))
     victims = sample_running(world, count_victims(nodes, options))
     killed = world.now
     moments.append(_moment("killed", world))

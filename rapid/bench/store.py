@@ -7,7 +7,7 @@ import sqlite3
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import closing
-from dataclasses import asdict, astuple, dataclass
+from dataclasses import asdict, astuple, dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -77,6 +77,13 @@ class Plan:
     """The settings that ``variant`` names."""
     is_baseline: bool = False
     """Whether it runs the version of ``--against``."""
+    seed_offset: int = field(default=0, compare=False)
+    """Skips the seeds that stored runs have used."""
+
+    @property
+    def seed(self) -> int:
+        """The seed of its random choices."""
+        return self.number + self.seed_offset
 
     @property
     def layout(self) -> Layout:
@@ -159,6 +166,7 @@ class Store:
             "version": plan.version,
             "nodes": plan.nodes,
             "number": plan.number,
+            "seed": plan.seed,
             "options": json.dumps(dict(plan.options), sort_keys=True),
             "variant": plan.variant,
             "changes": json.dumps(dict(plan.changes)),

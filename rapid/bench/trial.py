@@ -12,11 +12,13 @@ from dataclasses import dataclass, replace
 from rapid.agent.fleet import AgentProcess
 from rapid.agent.reports import Report
 from rapid.bench.deployment import Deployment
+from rapid.bench.fault_delay import draw_delays
 from rapid.bench.meter import Moment
 from rapid.bench.network import Direction
 from rapid.bench.peers import named
 from rapid.bench.progress import Progress
 from rapid.bench.store import Plan, Process
+from rapid.settings import Settings
 from rapid.system.processes import KILL
 
 _PROGRESS_INTERVAL = 0.25
@@ -60,10 +62,12 @@ class Trial:
         self.peer = named(plan.system)
         self.nodes = plan.nodes
         self.limit = limit
-        self.random = random.Random(plan.number)
+        self.random = random.Random(plan.seed)
         self._changes = dict(plan.changes)
+        interval = self._changes.get("probe_interval", Settings.lan().probe_interval)
+        self._fault_delays = draw_delays(plan.seed, interval * plan.layout.slow)
         self._spread = dict(plan.options).get("spread", 0.0)
-        rng = random.Random(plan.number)
+        rng = random.Random(plan.seed)
         self._delays = [0.0, *(self._spread * rng.random() for _ in range(plan.nodes - 1))]
         """The seconds by which each member joins later than it could."""
         self.moments: list[Moment] = []
@@ -264,6 +268,10 @@ class Trial:
         """Wait until the condition holds for each of these members."""
         with self._showing(f"waiting ({missing})", lambda: sum(map(condition, agents)), len(agents)):
             await self.deployment.fleet.until_each(condition, agents, self.limit, missing)
+
+    async def delay_fault(self) -> None:
+        """Wait for a random phase of the probes."""
+        await self.wait(next(self._fault_delays), "settling")
 
     async def wait(self, seconds: float, why: str) -> None:
         """Wait for some seconds, and show the progress."""
