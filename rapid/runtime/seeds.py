@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
-from rapid.concurrency.calling import attempt_apart
+from rapid.concurrency.calling import attempt, attempt_apart
 from rapid.errors import EndpointError
 from rapid.log import log
 from rapid.overlay.member import Endpoint, as_endpoint
@@ -34,6 +34,16 @@ objects of another event loop."""
 PROVIDER = "the seed provider"
 FAILED = "seed_lookups_failed"
 LOOPBACK_ONLY = "other hosts cannot reach this member"
+
+
+@dataclass(frozen=True)
+class _StaticProvider:
+    """A fixed list. It runs no code of the application, and so needs no task."""
+
+    seeds: tuple[Endpoint, ...]
+
+    async def __call__(self) -> tuple[Endpoint, ...]:
+        return self.seeds
 
 
 @dataclass(frozen=True)
@@ -113,12 +123,7 @@ def static(seeds: Iterable[str | Endpoint]) -> SeedProvider:
     Raises:
         EndpointError: A seed is not a valid address, has port 0, or stands for all addresses of a machine.
     """
-    held = as_seeds(seeds)
-
-    async def provide() -> tuple[Endpoint, ...]:
-        return held
-
-    return provide
+    return _StaticProvider(as_seeds(seeds))
 
 
 class Discovery:
@@ -178,7 +183,7 @@ class Discovery:
             async with limit:
                 return as_seeds(await self._provider())
 
-        seeds, error = await attempt_apart(ask)
+        seeds, error = await (attempt if isinstance(self._provider, _StaticProvider) else attempt_apart)(ask)
         if error is not None:
             late = f"no answer within {self._timeout:g} s" if limit.expired() else None
             self._report(PROVIDER, late or f"{type(error).__name__}: {error}")
