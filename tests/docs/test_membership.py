@@ -1,6 +1,7 @@
 """The subscribers of the README, the tutorial and the guide stay correct through an eviction."""
 
 import asyncio
+from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
@@ -48,20 +49,19 @@ def test_the_first_program_prints_the_view_with_which_it_returns(page):
     VirtualNetwork().run(main)
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/membership.md"])
-def test_the_recipes_of_the_guide_follow_a_gap(page):
-    keep_connections = define(page, "keep_connections")
-    keep_proxy_current, balance = (
-        define("docs/membership.md", name) for name in ("keep_proxy_current", "Balancer")
+def test_the_recipes_of_the_guide_follow_a_gap():
+    keep_connections, keep_proxy_current, balance = (
+        define("docs/membership.md", name) for name in ("keep_connections", "keep_proxy_current", "Balancer")
     )
-    pool, connected, reloaded = {}, [], []
+    pool, clients, connected, reloaded = {}, {}, [], []
 
+    @asynccontextmanager
     async def connect(member):
-        async def close():
-            connected.remove(member.endpoint)
-
         connected.append(member.endpoint)
-        return SimpleNamespace(close=close)
+        try:
+            yield SimpleNamespace(wait_closed=asyncio.Future)
+        finally:
+            connected.remove(member.endpoint)
 
     async def reload(view):
         await asyncio.sleep(2)
@@ -72,12 +72,30 @@ def test_the_recipes_of_the_guide_follow_a_gap(page):
         client = await network.add(votes=False)
         balancer = balance(client)
         keep_connections(client, pool, connect)
+        define("README.md", "keep_connections")(client, clients)
         network.spawn(client, keep_proxy_current(client, reload))
         assert sorted(balancer.pick() for _ in range(3)) == ["a", "b", "c"]
         await miss_a_crash(network, voters, client)
         assert sorted(balancer.pick() for _ in range(4)) == ["a", "a", "c", "c"]
-        assert sorted(connected) == sorted(pool) == [voters[0].endpoint, voters[2].endpoint]
+        assert sorted(connected) == [voters[0].endpoint, voters[2].endpoint]
+        assert (set(pool), set(clients)) == ({voters[0].me, voters[2].me}, set(client.view.endpoints))
         assert reloaded[-1] == voters[0].view
+
+    VirtualNetwork().run(main)
+
+
+def test_every_member_learns_of_each_leader_once():
+    async def main(network):
+        seen = {member: [] for member in await network.start(3)}
+        for member, leaders in seen.items():
+            network.spawn(member, define("docs/membership.md", "follow_leader")(member, leaders.append))
+        first = next(member for member in seen if member.is_leader())
+        await first.update(metadata={"a": "b"})
+        await network.crash(first)
+        await asyncio.sleep(10)
+        second = next(member for member in network.members if member.is_leader())
+        for member in network.members:
+            assert [leader.endpoint for leader in seen[member]] == [first.endpoint, second.endpoint]
 
     VirtualNetwork().run(main)
 
