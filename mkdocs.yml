@@ -55,6 +55,7 @@ nav:
       - applications.md
       - placement.md
       - torchrun.md
+      - development.md
       - testing.md
   - Run:
       - operating.md
