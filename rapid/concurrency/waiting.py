@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
+from math import inf
 from typing import Any, Generic, TypeVar
 
 from rapid.concurrency import green
 from rapid.concurrency.originals import Lock, RLock, monotonic
 
 Result = TypeVar("Result")
+SIGNAL_PAUSE = 0.1
+"""Seconds between two checks for Ctrl-C on Windows, where no signal interrupts the wait for a lock."""
 
 
 class Event(threading.Event):
@@ -53,7 +57,12 @@ def _block_thread() -> Iterator[green.Waiter]:
     lock.acquire()
 
     def sleep(seconds: float | None) -> None:
-        lock.acquire(timeout=-1 if seconds is None else seconds)
+        if sys.platform == "win32" and threading.get_ident() == threading.main_thread().ident:
+            until = inf if seconds is None else monotonic() + seconds
+            while (left := until - monotonic()) > 0 and not lock.acquire(timeout=min(left, SIGNAL_PAUSE)):
+                pass
+        else:
+            lock.acquire(timeout=-1 if seconds is None else seconds)
 
     def wake() -> None:
         with suppress(RuntimeError):  # two threads have set the event at once
