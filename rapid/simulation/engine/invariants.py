@@ -205,7 +205,8 @@ class Invariants:
         expected = before.configuration.version + 1 + event.skipped
         if cluster_id != before.configuration.cluster_id:
             replaced = process.node.stats["clusters_replaced"]
-            if replaced and event.configuration.size == 1 and self._has_quorum(before.configuration):
+            # the counter stays, but a cluster that is forced later continues the versions
+            if replaced and version == 1 and self._has_quorum(before.configuration):
                 self._fail("I10", f"{process} replaces a cluster most of whose voters run")
             moved = process.evicted or process.node.stats["merges"] or replaced or self.forced
             problem = event.cut is not None or not moved
