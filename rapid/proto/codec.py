@@ -202,6 +202,7 @@ def _pack_probe_ack(message: ProbeAck) -> pb.ProbeAck:
         hold=values.embargo(message.embargo),
         cleared=message.cleared,
         leaseless=message.leaseless,
+        elects=message.elects,
         has_claim=message.has_claim,
         examined=message.passed is not None,
         passed=message.passed,
@@ -224,6 +225,7 @@ def _unpack_probe_ack(raw: pb.ProbeAck, sender: Endpoint) -> ProbeAck:
         embargo=values.read_embargo(raw),
         cleared=raw.cleared,
         leaseless=raw.leaseless,
+        elects=raw.elects,
         has_claim=raw.has_claim if raw.HasField("has_claim") else None,
         passed=raw.passed if raw.examined else None,
     )

@@ -244,19 +244,21 @@ class Probe(_message.Message):
     def __init__(self, target: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., checks: _Optional[bool] = ..., applicant: _Optional[_Union[Member, _Mapping]] = ...) -> None: ...
 
 class HoldNotice(_message.Message):
-    __slots__ = ("serial", "seconds", "rival", "contact")
+    __slots__ = ("serial", "seconds", "rival", "contact", "awaited_seeds")
     SERIAL_FIELD_NUMBER: _ClassVar[int]
     SECONDS_FIELD_NUMBER: _ClassVar[int]
     RIVAL_FIELD_NUMBER: _ClassVar[int]
     CONTACT_FIELD_NUMBER: _ClassVar[int]
+    AWAITED_SEEDS_FIELD_NUMBER: _ClassVar[int]
     serial: int
     seconds: float
     rival: bytes
     contact: Endpoint
-    def __init__(self, serial: _Optional[int] = ..., seconds: _Optional[float] = ..., rival: _Optional[bytes] = ..., contact: _Optional[_Union[Endpoint, _Mapping]] = ...) -> None: ...
+    awaited_seeds: int
+    def __init__(self, serial: _Optional[int] = ..., seconds: _Optional[float] = ..., rival: _Optional[bytes] = ..., contact: _Optional[_Union[Endpoint, _Mapping]] = ..., awaited_seeds: _Optional[int] = ...) -> None: ...
 
 class ProbeAck(_message.Message):
-    __slots__ = ("node_id", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "cleared", "examined", "passed", "leaseless", "has_claim")
+    __slots__ = ("node_id", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "cleared", "examined", "passed", "leaseless", "has_claim", "elects")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -273,6 +275,7 @@ class ProbeAck(_message.Message):
     PASSED_FIELD_NUMBER: _ClassVar[int]
     LEASELESS_FIELD_NUMBER: _ClassVar[int]
     HAS_CLAIM_FIELD_NUMBER: _ClassVar[int]
+    ELECTS_FIELD_NUMBER: _ClassVar[int]
     node_id: bytes
     sequence: int
     cluster_id: bytes
@@ -289,7 +292,8 @@ class ProbeAck(_message.Message):
     passed: bool
     leaseless: bool
     has_claim: bool
-    def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ..., leaseless: _Optional[bool] = ..., has_claim: _Optional[bool] = ...) -> None: ...
+    elects: bool
+    def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ..., leaseless: _Optional[bool] = ..., has_claim: _Optional[bool] = ..., elects: _Optional[bool] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
     __slots__ = ("node_id", "protocol", "k", "h", "l", "expected_cluster_id", "attempt", "candidate", "cluster_name", "to_seed", "abstains")

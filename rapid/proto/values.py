@@ -234,7 +234,13 @@ def embargo(value: EmbargoNotice | None) -> pb.HoldNotice | None:
     if value is None:
         return None
     contact = None if value.contact is None else endpoint(value.contact)
-    return pb.HoldNotice(serial=value.serial, seconds=value.seconds, rival=value.rival, contact=contact)
+    return pb.HoldNotice(
+        serial=value.serial,
+        seconds=value.seconds,
+        rival=value.rival,
+        contact=contact,
+        awaited_seeds=value.awaited_seeds,
+    )
 
 
 def read_embargo(message: pb.Probe | pb.ProbeAck | pb.JoinReply) -> EmbargoNotice | None:
@@ -243,7 +249,11 @@ def read_embargo(message: pb.Probe | pb.ProbeAck | pb.JoinReply) -> EmbargoNotic
     raw = message.hold
     contact = read_endpoint(raw.contact) if raw.HasField("contact") else None
     return EmbargoNotice(
-        read_version(raw.serial), read_duration(raw.seconds), read_cluster_id(raw.rival), contact
+        read_version(raw.serial),
+        read_duration(raw.seconds),
+        read_cluster_id(raw.rival),
+        contact,
+        raw.awaited_seeds,
     )
 
 

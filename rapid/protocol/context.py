@@ -16,6 +16,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS, ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.gossip import Gossip
+from rapid.protocol.founding_rules import ClusterFacts, Rule, decide
 from rapid.protocol.known_peers import KnownPeers
 from rapid.protocol.lease.own_lease import OwnLease
 from rapid.protocol.messages import EmbargoNotice, Probe
@@ -26,6 +27,7 @@ from rapid.protocol.outputs import HealthCheckRequest, NetworkQuality
 from rapid.protocol.own_writes import OwnWrites
 from rapid.protocol.recovery.absence import Absence
 from rapid.protocol.recovery.embargo import Embargo
+from rapid.protocol.recovery.gathering import Gathering
 from rapid.protocol.recovery.lineage import Lineage
 from rapid.protocol.recovery.ranking import ClusterSummary
 from rapid.protocol.recovery.witness import Witness
@@ -89,6 +91,7 @@ class Context:
         self.lease: OwnLease = OwnLease(me, settings.lease, rng)
         self.writes: OwnWrites = OwnWrites()
         self.absence: Absence = Absence(self)
+        self.gathering: Gathering = Gathering(self)
         self.witness: Witness | None = (
             None if options.witness_wait is None else Witness(self, options.witness_wait)
         )
@@ -115,6 +118,13 @@ class Context:
         """Whether this is a voter whose state file names a durable cluster. It never founds another."""
         mine, votes = self.configuration, self.preferred.votes or self.member.votes
         return self.options.durable and votes and mine is not None and mine.is_durable
+
+    def decide_work(self, now: float) -> Rule:
+        """Return the rule that says whether this member's cluster may work."""
+        awaits_witness = self.witness is not None and not self.witness.is_cleared(now)
+        return decide(
+            ClusterFacts(awaits_witness, now < self.embargo.until, bool(self.embargo.awaited_seeds))
+        )
 
     def draw_node_id(self) -> NodeId:
         return NodeId.draw(self.rng, self.options.level, durable=self.options.durable)

@@ -49,13 +49,14 @@ class EmbargoNotice(NamedTuple):
     """The sender's cluster grants no lease for ``seconds``. A notice with a higher ``serial`` is newer.
 
     ``rival`` is the cluster that outranks it, and ``contact`` one of that cluster's members. Both are None
-    while a new cluster waits to be found.
+    while a new cluster waits to be found. Such a cluster also waits until it has ``awaited_seeds`` seeds.
     """
 
     serial: int
     seconds: float
     rival: ClusterId | None = None
     contact: Endpoint | None = None
+    awaited_seeds: int = 0
 
 
 @dataclass(slots=True)
@@ -111,6 +112,8 @@ class ProbeAck:
     """Whether the subject needs a lease, and has had none for the duration of one."""
     has_claim: bool | None = None
     """Whether the subject is cleared, or can resume without a census. None if it does not say."""
+    elects: bool = False
+    """Whether the subject has ``bootstrap_expect``."""
 
 
 @dataclass(slots=True)

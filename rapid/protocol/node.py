@@ -27,6 +27,8 @@ from rapid.protocol.admission import reexamination
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.founding_rules import ProcessFacts, Rule, decide
+from rapid.protocol.join.obstacles import explain_gathering
 from rapid.protocol.join.rejoin_check import rejoin_targets
 from rapid.protocol.membership import Membership
 from rapid.protocol.messages import ConfigurationRequest, Header, Message, Named, Probe, ProbeAck, header_of
@@ -169,10 +171,10 @@ class Node:
         self._require_new(now)
         if self._parts.cluster_id is not None or self._context.options.bootstrap_expect > 1:
             raise StateError(f"{self._context.me} cannot found a cluster by itself: join one through seeds")
-        if not self._context.member.votes:
+        if not (rule := decide(ProcessFacts(self._context.member.votes, is_seedless=True))).founds:
             raise StateError(f"{self._context.me} does not vote, and cannot found a cluster: join one")
         self._context.started_alone = True
-        found(self._parts, now)
+        found(self._parts, rule, now)
         settle(self._parts, now)
 
     def join(self, seeds: Sequence[Endpoint], now: float) -> None:
@@ -261,6 +263,13 @@ class Node:
         """Return why the witness keeps this member from exclusive work, or None."""
         witness = self._context.witness
         return None if witness is None else witness.obstacle(now)
+
+    def work_obstacle(self, now: float) -> str | None:
+        """Return why this cluster holds back exclusive work, or None. An embargo ends by itself."""
+        context, mine = self._context, self._context.configuration
+        if context.decide_work(now) is Rule.GATHER and mine is not None:
+            return explain_gathering(context.embargo.awaited_seeds, context.gathering.find_missing(mine))
+        return self.witness_obstacle(now)
 
     def find_silent_replicas(self, now: float) -> list[Endpoint]:
         """Return the addresses of the witness that would keep this cluster from resuming after a lapse."""
@@ -392,11 +401,11 @@ class Node:
         settle(self._parts, now)
 
     def force_new_cluster(self, now: float) -> None:
-        """Force a new cluster of the members that answer, after the quorum was lost for good.
+        """Force a new cluster of the members that answer, after the quorum or the seeds were lost for good.
 
         An evicted process founds the new cluster alone, and other evicted processes join it. The request is
-        answered with :class:`ForceNewClusterRejected` when a quorum answers, when an evicted process could
-        join a cluster, or when this process is leaving or was never a member.
+        answered with :class:`ForceNewClusterRejected` when a quorum answers and waits for no seeds, when an
+        evicted process could join a cluster, or when this process is leaving or was never a member.
         """
         self._advance(now)
         context, state, mine = self._context, self._parts.state, self._context.configuration

@@ -112,6 +112,13 @@ class MergeFailed:
 
 
 @dataclass(slots=True)
+class FoundedBesideSilentSeeds:
+    """This process has founded a cluster without an election, although these seeds may be in another."""
+
+    seeds: tuple[Endpoint, ...]
+
+
+@dataclass(slots=True)
 class ForceNewClusterRejected:
     """The request to force a new cluster was rejected, without effect."""
 
@@ -143,6 +150,7 @@ Event = (
     | QuorumRestored
     | OtherClusterFound
     | ForceNewClusterRejected
+    | FoundedBesideSilentSeeds
     | Rejected
 )
 

@@ -14,14 +14,25 @@ from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_2, ClusterId, Endpoint, Member
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.founding_rules import Rule
 from rapid.protocol.join.join_attempt import JoinAttempt
 from rapid.protocol.join.join_timer import JoinTimer, is_bootstrapped
 from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
 from rapid.protocol.join.rejoin_check import RejoinCheck
+from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.leave_procedure import LeaveProcedure
 from rapid.protocol.membership import Membership
 from rapid.protocol.messages import NewClusterForced, Snapshot
-from rapid.protocol.outputs import Event, Evicted, Installed, JoinFailed, Left, MergeFailed, Seated
+from rapid.protocol.outputs import (
+    Event,
+    Evicted,
+    FoundedBesideSilentSeeds,
+    Installed,
+    JoinFailed,
+    Left,
+    MergeFailed,
+    Seated,
+)
 from rapid.protocol.parts import EARLY_REQUESTS_LIMIT, Parts
 from rapid.protocol.recovery.forcing import Forcing
 from rapid.protocol.recovery.ranking import ClusterSummary
@@ -52,33 +63,41 @@ def follow_attempt(parts: Parts, attempt: JoinAttempt, outcome: Outcome | None, 
     parts.context.member = attempt.member
     parts.join_handler.bulk.follow(attempt, now)
     match outcome:
-        case FoundCluster():
-            found(parts, now)
+        case FoundCluster(rule):
+            found(parts, rule, now)
         case GaveUp(reason):
             give_up(parts, reason, now)
 
 
-def found(
-    parts: Parts, now: float, members: Sequence[Member] = (), predecessor: Configuration | None = None
-) -> None:
-    """Found a cluster: a new one of this process alone, or one that replaces ``predecessor`` by force.
+def found(parts: Parts, rule: Rule, now: float) -> None:
+    """Found a cluster of this process alone, if ``rule`` allows it."""
+    if not rule.founds:
+        return
+    context, state = parts.context, parts.state
+    cluster_id = ClusterId(context.rng.randbytes(ClusterId.SIZE))
+    if isinstance(state, Membership):
+        parts.rivals.report(context.me, ClusterSummary(cluster_id, 1), now, merging=True)
+    context.embargo.reset(now, recent=True)
+    parts.rivals.on_joined(cluster_id, now)
+    founding = state.attempt.founding if isinstance(state, Joining) else parts.replacement.follow_seeds()
+    if context.witness is None and founding.is_electing:
+        ended = None if rule is Rule.ELECT else context.configuration
+        context.gathering.on_founded(founding.count_needed_seeds(), ended)
+    elif context.witness is None and (silent := founding.contacts.answers.select(Answer.SILENT)):
+        context.outbox.notify(FoundedBesideSilentSeeds(tuple(silent)))
+    me = replace(mark_founder(context.member), votes=True)
+    enter(parts, Configuration.of(cluster_id, 1, [me], context.settings.k), (), now)
 
-    This process is the first of the ``members``, and votes if none of them does. A forced cluster continues
-    the versions and the agreed values of its predecessor.
+
+def replace_by_force(parts: Parts, members: Sequence[Member], predecessor: Configuration, now: float) -> None:
+    """Continue the versions and the agreed values of ``predecessor`` in a new cluster.
+
+    This process is the first of the ``members``, and votes if none of them does.
     """
     context, k = parts.context, parts.context.settings.k
     cluster_id = ClusterId(context.rng.randbytes(ClusterId.SIZE))
-    me, *others = members or [mark_founder(context.member)]
+    me, *others = members
     everyone = [replace(me, votes=me.votes or not any(other.votes for other in others)), *others]
-    if predecessor is None:
-        if isinstance(parts.state, Membership):
-            parts.rivals.report(context.me, ClusterSummary(cluster_id, 1), now, merging=True)
-        context.embargo.reset(now, recent=True)
-        parts.rivals.on_joined(cluster_id, now)
-        needed = parts.replacement.count_needed_members()
-        enter(parts, Configuration.of(cluster_id, 1, everyone, k), (), now)
-        context.absence.await_members(needed)
-        return
     successor = Configuration.of(cluster_id, predecessor.version + 1, everyone, k, predecessor.values)
     notice = NewClusterForced(
         context.me, predecessor.cluster_id, predecessor.version, successor, context.lineage.ids
@@ -98,7 +117,7 @@ def force(parts: Parts, state: Membership | Rejoining, now: float) -> None:
     state.forcing = None
     if (members := forcing.conclude()) is not None:
         context.stats["new_clusters_forced_again"] += forcing.follow_up
-        found(parts, now, members, forcing.roll.configuration)
+        replace_by_force(parts, members, forcing.roll.configuration, now)
         for peer in forcing.peers or ():  # they may wait for a cluster, or have been forced as well
             context.probe_address(peer)
 
@@ -120,6 +139,7 @@ def follow_successor(parts: Parts, notice: NewClusterForced, now: float) -> None
 def on_admitted(parts: Parts, attempt: JoinAttempt, snapshot: Snapshot, now: float) -> None:
     """Enter the cluster that has admitted this process, and share its embargo."""
     parts.context.embargo.reset(now, recent=attempt.recent, notice=attempt.embargo(now))
+    parts.context.gathering.on_admitted(is_seed=attempt.is_seed)
     parts.member_since = now
     parts.rivals.on_joined(snapshot.configuration.cluster_id, now)
     enter(parts, snapshot.configuration, snapshot.predecessors, now, attempt)
@@ -144,6 +164,8 @@ def restore(parts: Parts, stored: DurableState, now: float) -> None:
         if stored.recent:
             context.embargo.reset(now, recent=True)
             parts.rivals.on_joined(mine.cluster_id, now)
+            if context.witness is None:
+                context.gathering.on_restored()
         parts.monitor.await_restarts(now)
         enter(parts, mine, stored.predecessors, now, stored=stored)
 
@@ -188,7 +210,8 @@ def settle(parts: Parts, now: float) -> None:
     state, context = parts.state, parts.context
     if not isinstance(state, Membership):
         parts.applier.cancel()
-        settle_outsider(parts, now)
+        if isinstance(state, Rejoining) and state.has_ended and state.leave is None:
+            found(parts, parts.replacement.advance(now), now)
         return
     if state.move is not None and state.move.failure is not None:
         fail_move(parts, state, state.move.failure, now)
@@ -209,22 +232,22 @@ def settle(parts: Parts, now: float) -> None:
         if parts.state is state:
             adopt_missed(parts, state)
     parts.applier.cancel()  # a snapshot may have overtaken it
-    if isinstance(state, Membership) and context.absence.follow(state.configuration, now):
+    if isinstance(state, Membership):
+        settle_recovery(parts, state, now, had_quorum=had_quorum)
+
+
+def settle_recovery(parts: Parts, state: Membership, now: float, *, had_quorum: bool) -> None:
+    """Follow this member's view and quorum in the rules between clusters."""
+    context = parts.context
+    if context.embargo.awaited_seeds:
+        context.gathering.follow(state.configuration)
+    if context.absence.follow(state.configuration, now):
         state.epoch.offer_writes(now)
-    if context.quorum_lost and isinstance(state, Membership):
+    if context.quorum_lost:
         if had_quorum:
             parts.search.schedule(now)
         if state.has_ended:
             on_cluster_ended(parts, state, now)
-
-
-def settle_outsider(parts: Parts, now: float) -> None:
-    """Let an evicted process take part in replacing its cluster, once that has ended."""
-    state = parts.state
-    if not isinstance(state, Rejoining) or not state.has_ended or state.leave is not None:
-        return
-    if parts.replacement.advance(now):
-        found(parts, now)
 
 
 def adopt_missed(parts: Parts, state: Membership) -> None:
@@ -383,8 +406,8 @@ def on_cluster_ended(parts: Parts, state: Membership | Rejoining, now: float) ->
     parts.rivals.unsettle(now)
     if parts.cluster_id is not None or state.leave is not None or state.move is not None:
         return
-    is_founder = context.founder == context.me and context.member.votes
-    if not (is_founder or parts.replacement.advance(now)) or now < context.lease.until:
+    rule = parts.replacement.advance(now, is_first_survivor=context.founder == context.me)
+    if not rule.founds or now < context.lease.until:
         return
     assert context.configuration is not None, "it was a member"
     context.stats["clusters_replaced"] += 1
@@ -392,7 +415,7 @@ def on_cluster_ended(parts: Parts, state: Membership | Rejoining, now: float) ->
     stop(parts, now)
     context.renew()
     context.wanted = None  # it may have asked for the end of its vote, but the only member has to vote
-    found(parts, now)
+    found(parts, rule, now)
 
 
 # -- out of a cluster

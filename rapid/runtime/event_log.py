@@ -14,6 +14,7 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import (
     Event,
     Evicted,
+    FoundedBesideSilentSeeds,
     JoinDelayed,
     JoinFailed,
     Left,
@@ -258,6 +259,15 @@ class Lifecycle:
                 )
             case VotersMissing(voters, needed) if voters:
                 log.warning("waiting for voters", local=self._local, voters=_named(voters), needed=needed)
+            case FoundedBesideSilentSeeds(seeds):
+                log.report(
+                    logging.WARNING,
+                    "founded a cluster beside silent seeds",
+                    local=self._local,
+                    seeds=_named(seeds),
+                    consequence="another cluster may exist there, and run the same exclusive work",
+                    remedy="none if they are down; otherwise repair the network, and set bootstrap_expect",
+                )
             case OtherClusterFound() | MergeFailed() | Outranked() | NetworkQuality():
                 self._surroundings(event)
 

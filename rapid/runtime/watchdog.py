@@ -327,7 +327,7 @@ class Watchdog:
             self._could_work_since = clock()
             return str(self.feed.outranked)
         now, view = clock(), self.feed.view
-        if (obstacle := self.node.witness_obstacle(now)) is not None:
+        if (obstacle := self.node.work_obstacle(now)) is not None:
             self._could_work_since = now
             is_young = now - self.started_at < WARM_UP * (self.options.witness_wait or 0.0)
             self.lease.is_warming_up = is_young and not self._was_cleared

@@ -1,21 +1,32 @@
-"""Runs all cases for these numbers of hosts, and counts outcomes: ``python -m tests.fixed_hosts 2 3``."""
+"""Runs the cases of some sizes, or the stories of layouts: ``python -m tests.fixed_hosts 2 worker``."""
 
 import sys
 from collections import Counter
 
-from tests.fixed_hosts import cases
+from tests.fixed_hosts import cases, stories
 from tests.fixed_hosts.run import judge
 
+
+def count_failures(title, check, found):
+    outcomes = Counter()
+    for case in found:
+        try:
+            outcomes[check(case)] += 1
+        except AssertionError as error:
+            outcomes["failed"] += 1
+            print(case, error, flush=True)
+    print(f"{title}: {dict(outcomes)}", flush=True)
+    return outcomes["failed"]
+
+
 failed = 0
-for size in map(int, sys.argv[1:] or cases.SIZES):
+for name in sys.argv[1:] or (*cases.SIZES, *stories.LAYOUTS):
+    if name in stories.LAYOUTS:
+        failed += count_failures(name, stories.compare, stories.stories(name))
+        continue
+    size = int(name)
     for kind in cases.KINDS:
-        outcomes = Counter()
-        for case in (case for style in cases.styles(size) for case in kind(size, style)):
-            try:
-                outcomes[judge(case)] += 1
-            except AssertionError as error:
-                failed += 1
-                print(case, error, flush=True)
-        print(f"{size} hosts, {kind.__name__}: {dict(outcomes)}", flush=True)
+        found = [case for style in cases.styles(size) for case in kind(size, style)]
+        failed += count_failures(f"{size} hosts, {kind.__name__}", judge, found)
 print(f"{failed} failed")
 sys.exit(bool(failed))

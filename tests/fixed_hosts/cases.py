@@ -63,6 +63,9 @@ class Case(NamedTuple):
                 return True
         if expected == 1:
             return lists != "others" and self.absent != 0
+        has_survivor = 0 < len(self.restarted) < len(self.present)
+        if lists == "others" and self.absence in ABSENCES[1:] and not has_survivor:
+            return False  # the absent host may have no seeds, and so a cluster of its own
         has_majority = lists == "first" or 2 * len(self.present) > self.size
         return has_seed and has_majority and len(self.present) >= expected
 

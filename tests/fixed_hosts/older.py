@@ -1,4 +1,4 @@
-"""Loads the protocol of release 0.5.0 from the repository's history, to run beside today's in one world."""
+"""Loads the protocol of a release from the repository's history, to run beside today's in one world."""
 
 from __future__ import annotations
 
@@ -17,10 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from rapid.overlay.member import LEVEL_0_5
+from rapid.overlay.member import LEVEL_0_5, LEVEL_0_6
 
-COMMIT = "c6afac46"
-PACKAGE = "rapid_0_5"
+RELEASES = {"0.5.0": ("c6afac46", LEVEL_0_5), "0.6.0": ("e1b5e717", LEVEL_0_6)}
 COPIED = ("protocol", "detection")
 SHARED = (
     *(f"protocol.{name}" for name in ("messages", "outputs", "events", "durable", "options")),
@@ -29,14 +28,15 @@ SHARED = (
 """The values that cross the simulated network, or reach the application. Old code ignores new fields."""
 
 
-def make_node(me, rng, options, **arguments):
-    """Create a node of release 0.5.0."""
-    return _load()(me, rng, replace(options, level=LEVEL_0_5), **arguments)
+def make_node(me, rng, options, release="0.5.0", **arguments):
+    """Create a node of this release."""
+    commit, level = RELEASES[release]
+    return _load(commit)(me, rng, replace(options, level=level), **arguments)
 
 
 @cache
-def _load():
-    command = ["git", "archive", f"{COMMIT}:rapid", *COPIED]
+def _load(commit):
+    package, command = f"rapid_{commit}", ["git", "archive", f"{commit}:rapid", *COPIED]
     root = Path(__file__).parents[2]
     if not shutil.which("git") or (done := subprocess.run(command, cwd=root, capture_output=True)).returncode:
         pytest.skip("needs the repository's history")
@@ -45,9 +45,9 @@ def _load():
     imports = re.compile(rf"from rapid\.(?!(?:{'|'.join(SHARED)}) )(?={'|'.join(COPIED)})")
     with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
         for entry in filter(tarfile.TarInfo.isfile, archive):
-            path = folder / PACKAGE / entry.name
+            path = folder / package / entry.name
             path.parent.mkdir(parents=True, exist_ok=True)
             source = archive.extractfile(entry).read().decode()
-            path.write_text(imports.sub(f"from {PACKAGE}.", source), encoding="utf-8")
+            path.write_text(imports.sub(f"from {package}.", source), encoding="utf-8")
     sys.path.append(str(folder))
-    return importlib.import_module(f"{PACKAGE}.protocol.node").Node
+    return importlib.import_module(f"{package}.protocol.node").Node

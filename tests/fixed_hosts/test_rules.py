@@ -4,12 +4,12 @@ from random import Random
 
 import pytest
 
+from rapid.protocol.founding_rules import decide
+from rapid.protocol.join import founding
 from rapid.protocol.join.contacts import Contacts
-from rapid.protocol.join.founding import Founding
-from rapid.protocol.join.replacement import Replacement
 from rapid.protocol.join.seed_answers import Answer, SeedAnswers
 from rapid.protocol.outputs import Installed
-from rapid.protocol.recovery.absence import Absence
+from rapid.protocol.recovery.gathering import Gathering
 from rapid.simulation import World
 from tests.fixed_hosts.cases import Case, Style
 from tests.fixed_hosts.run import Run, TwoOwners, Work
@@ -94,17 +94,22 @@ def an_earlier_seed_returns_while_the_stand_in_is_cut_off():
     world.run(20.0)
 
 
+def assume(plant, **wrong):
+    plant.setattr(founding, "decide", lambda facts: decide(facts._replace(**wrong)))
+
+
 def a_founder_works_alone(plant):
-    plant.setattr(Absence, "await_members", lambda *_: None)
+    plant.setattr(Gathering, "on_founded", lambda *_: None)
 
 
 def older_seeds_are_ignored(plant):
-    plant.setattr(Replacement, "_fears_older", lambda *_: False)
+    assume(plant, may_miss_older=False)
 
 
 def every_process_counts_itself(plant):
     plant.setattr(Contacts, "_own_seeds", property(lambda self: [self._me]))
     plant.setattr(Contacts, "is_lowest_seed", False)
+    assume(plant, may_miss_seedless=False)
 
 
 def silence_counts_as_a_refusal(plant):
@@ -117,7 +122,7 @@ def silence_counts_as_a_refusal(plant):
 
 
 def a_stand_in_needs_no_proof(plant):
-    plant.setattr(Founding, "_has_proof", True)
+    assume(plant, knows_of_end=True)
 
 
 def later_seeds_need_not_answer(plant):

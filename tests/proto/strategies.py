@@ -104,7 +104,12 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
         st.builds(Value, st.sampled_from("ab") | _texts, domain.revisions, st.binary(max_size=20), _words)
     )
     embargoes = st.none() | whole(
-        EmbargoNotice, domain.revisions, seconds, st.none() | cluster_ids, st.none() | domain.endpoints
+        EmbargoNotice,
+        domain.revisions,
+        seconds,
+        st.none() | cluster_ids,
+        st.none() | domain.endpoints,
+        st.integers(0, 3),
     )
     cuts = whole(
         Cut.of,
@@ -169,6 +174,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             cluster_name=names,
             embargo=embargoes,
             cleared=st.booleans(),
+            elects=st.booleans(),
             leaseless=st.booleans(),
             has_claim=st.none() | st.booleans(),
             passed=st.none() | st.booleans(),

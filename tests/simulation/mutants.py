@@ -297,7 +297,9 @@ def version_can_repeat(plant: pytest.MonkeyPatch) -> None:
 def cluster_id_can_repeat(plant: pytest.MonkeyPatch) -> None:
     """The cluster id is a function of the founder's address."""
 
-    def found(parts: Parts, now: float) -> None:
+    def found(parts: Parts, rule, now: float) -> None:
+        if not rule.founds:
+            return
         context = parts.context
         cluster_id = ClusterId(str(context.me).encode()[: ClusterId.SIZE].ljust(ClusterId.SIZE))
         founded = Configuration.of(cluster_id, 1, [context.member], context.settings.k)

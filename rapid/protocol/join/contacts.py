@@ -137,6 +137,9 @@ class Contacts:
         """
         return self.is_lowest_seed and 2 * len(self.answers.select(Answer.CLOSED)) >= self.seed_count
 
+    def is_listed_by(self, seed: Endpoint) -> bool:
+        return self._responders.get(seed, seed) in self._listed_by
+
     def on_requested(self, request: JoinRequest) -> None:
         """Record whether another process of an election lists this one as a seed."""
         if request.to_seed:

@@ -1,134 +1,136 @@
-"""Decides whether a joiner that finds no cluster founds one."""
+"""Runs the election of a founder, and collects the facts for :func:`decide`, for joiners and survivors."""
 
 from __future__ import annotations
 
-from rapid.overlay.member import ClusterId, Endpoint, Member
+from collections.abc import Collection
+from math import inf
+
+from rapid.overlay.member import ClusterId, Endpoint, NodeId
+from rapid.protocol.context import Context
+from rapid.protocol.founding_rules import ProcessFacts, Rule, decide
 from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import Contacts
 from rapid.protocol.join.obstacles import explain_no_founder
 from rapid.protocol.join.phases import Asked
-from rapid.protocol.messages import JoinReply, JoinRequest, JoinStatus
-from rapid.protocol.recovery.roll_call import RollCall
-from rapid.settings import Settings
+from rapid.protocol.join.seed_answers import Answer
+from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, JoinStatus
 
 
 class Founding:
-    """The first seed founds the cluster; when several processes are ``expected``, the seeds elect a founder.
+    """One process' part in founding a cluster. Its owner sends the requests, and records the answers.
 
-    Nobody founds while it has heard of a cluster lately, or unless it is ``allowed`` to. If it
-    ``may_stand_in``, a later seed replaces an ended cluster while the seeds before it are down.
+    ``older`` are the voters whose release founds a cluster without waiting for the seeds.
     """
 
     def __init__(
         self,
-        member: Member,
-        settings: Settings,
+        context: Context,
         contacts: Contacts,
-        now: float,
+        election: BootstrapElection,
         *,
-        allowed: bool,
-        expected: int,
-        may_stand_in: bool,
+        is_eligible: bool,
+        is_survivor: bool = False,
+        older: Collection[Endpoint] = (),
     ) -> None:
-        self._me, self._votes = member.endpoint, member.votes
-        self._settings = settings
-        self._contacts = contacts
-        self._began = now
-        self._is_allowed, self._may_stand_in = allowed, may_stand_in
-        self._founds_alone = allowed and expected <= 1 and member.votes
-        self._election = BootstrapElection(self._me, expected, settings) if allowed and expected > 1 else None
+        self.contacts, self.is_electing = contacts, election.expected > 1
+        self._context, self._election, self._older = context, election, older
+        self._is_eligible, self._is_survivor = is_eligible, is_survivor
+        self._elected_until = -inf
+        self.follows_seeds = context.witness is None and (is_survivor or context.configuration is None)
+        """Whether the order of the seeds decides who founds. An evicted process also asks former members."""
 
-    @property
-    def is_founder(self) -> bool:
-        """Whether this process founds the cluster without an election."""
-        return self._founds_alone and self._contacts.is_first_seed
+    def decide(self, now: float, *, is_first_survivor: bool = False) -> Rule:
+        """Return the rule that says whether this process founds a cluster now."""
+        contacts, answers = self.contacts, self.contacts.answers
+        is_older_unheard = any(answers.get(voter) in (None, Answer.SILENT) for voter in self._older)
+        facts = ProcessFacts(
+            self._is_eligible,
+            is_first_survivor=is_first_survivor,
+            has_heard_of_cluster=now < contacts.cluster_until,
+            is_electing=self.is_electing,
+            is_first_seed=contacts.is_first_seed and not self._is_survivor,
+            knows_of_end=self._is_survivor or contacts.ended is not None,
+            is_first_running_seed=self.follows_seeds and contacts.stands_in,
+            is_seed=contacts.is_seed,
+            may_miss_seedless=self._may_miss_seedless(),
+            may_miss_older=is_older_unheard and bool(answers.select(None, Answer.SILENT)),
+            is_elected=now < self._elected_until,
+        )
+        return decide(facts)
 
-    @property
-    def _stands_in(self) -> bool:
-        return self._founds_alone and self._may_stand_in and self._has_proof and self._contacts.stands_in
-
-    @property
-    def _has_proof(self) -> bool:
-        return self._contacts.ended is not None
-
-    @property
-    def is_electing(self) -> bool:
-        return self._election is not None
-
-    @property
-    def abstains(self) -> bool:
-        """Whether this process votes for a founder, but cannot be elected."""
-        return self._election is not None and not self._election.is_seed
+    def _may_miss_seedless(self) -> bool:
+        """Return whether this process omits itself, and a seed may found a cluster without seeds."""
+        contacts = self.contacts
+        # a survivor without seeds answers as an outsider, until its lease has expired
+        doubtful = (None, Answer.SILENT) if contacts.ended is None else (None, Answer.SILENT, Answer.OUTSIDE)
+        unheard = [] if contacts.lists_itself else contacts.answers.select(*doubtful)
+        unknown = [seed for seed in unheard if not contacts.is_listed_by(seed)]
+        return any(map(self._context.gathering.founds_alone, unknown)) if self._is_survivor else bool(unknown)
 
     @property
     def peers(self) -> list[Endpoint]:
         """The other processes that take part in the election."""
-        return [] if self._election is None else self._election.seen
+        return self._election.seen
 
     def explain(self, now: float) -> str:
         """Return why no process founds a cluster, with a remedy; empty if that is not the problem."""
-        is_free = self._is_allowed and now >= self._contacts.cluster_until
-        return explain_no_founder(self._contacts, self._election) if is_free else ""
-
-    def follow_seeds(self) -> None:
-        """Adapt the election to the present seeds."""
-        if self._election is not None:
-            # without a vote it helps to elect another seed
-            self._election.is_seed = self._contacts.is_seed and self._votes
-            self._election.seeds = self._contacts.seed_count
-
-    def give_up(self) -> None:
-        self._founds_alone, self._election = False, None
+        if not self.follows_seeds or now < self.contacts.cluster_until:
+            return ""
+        return explain_no_founder(self.decide(now), self.contacts, self._election)
 
     def is_candidate(self, now: float) -> bool:
         """Return whether this process asks for votes."""
-        election = self._election
-        return election is not None and now >= self._contacts.cluster_until and election.is_candidate(now)
+        return (
+            self.is_electing and self._update_election(now) is Rule.VOTE and self._election.is_candidate(now)
+        )
+
+    def create_request(
+        self, node_id: NodeId, attempt: int, now: float, *, to_seed: bool, cluster_id: ClusterId | None = None
+    ) -> JoinRequest:
+        """Create a request for a cluster, which also asks for a vote if this process is the candidate."""
+        me, settings = self._context.me, self._context.settings
+        request = JoinRequest(me, node_id, PROTOCOL_VERSION, settings.k, settings.h, settings.l, cluster_id)
+        request.attempt, request.to_seed, request.candidate = attempt, to_seed, self.is_candidate(now)
+        request.abstains = self.is_electing and not self._election.is_seed
+        return request
 
     def vote(self, request: JoinRequest, now: float) -> JoinStatus:
-        """Answer another joiner, with this process' vote if it is the candidate."""
-        if self._election is None or now < self._contacts.cluster_until or request.sender == self._me:
+        """Answer a process that looks for a cluster, with this process' vote if it is a candidate."""
+        contacts, is_voter = self.contacts, self.is_electing or self._is_survivor
+        if not is_voter or now < contacts.cluster_until or request.sender == self._context.me:
             return JoinStatus.NOT_A_MEMBER
-        if not self._contacts.lists_itself:
-            self._contacts.on_requested(request)
-            self.follow_seeds()
-        self._election.on_requested(request, request.sender in self._contacts.seeds, now)
-        if request.candidate and self._election.grant(request.sender, now):
-            return JoinStatus.GRANTED
+        if self.is_electing:
+            contacts.on_requested(request)
+            self._election.on_requested(request, request.sender in contacts.next_seeds, now)
+        if request.candidate:
+            self._update_election(now)
+            if self._election.grant(request.sender, now):
+                self._elected_until = -inf
+                return JoinStatus.GRANTED
         return JoinStatus.NOT_A_MEMBER
 
-    def tell_ended(self, joiner: Endpoint) -> ClusterId | None:
-        """Return the ended cluster to name to a joiner of an election, if that joiner is not a seed.
+    def count(self, reply: JoinReply, asked: Asked | None, now: float) -> None:
+        """Count the answer of a process outside any cluster."""
+        election, contacts = self._election, self.contacts
+        if self.is_electing:
+            election.on_seen(reply.sender, asked is not None and asked.seed in contacts.next_seeds, now)
+        if (
+            asked is not None
+            and reply.status is JoinStatus.GRANTED
+            and self._update_election(now) is Rule.VOTE
+        ):
+            election.seeds, timeout = contacts.seed_count, self._context.settings.join_attempt_timeout
+            if election.on_granted(reply.sender, asked.until - timeout, now, wins_ties=contacts.wins_ties):
+                self._elected_until = now + timeout
 
-        Such a joiner asks no survivor, and would withhold its vote for as long as survivors probe it.
-        """
-        is_follower = self._election is not None and joiner not in self._contacts.seeds
-        return self._contacts.ended if is_follower else None
+    def count_needed_seeds(self) -> int:
+        """Return how many seeds a new cluster needs, so that the rest cannot work in another one."""
+        majority = (self.contacts.seed_count - self.contacts.is_lowest_seed) // 2 + 1
+        return min(majority, self._election.expected)
 
-    def count(self, reply: JoinReply, asked: Asked | None, now: float) -> bool:
-        """Count the answer of a process outside any cluster; return whether this process is elected."""
-        election, contacts = self._election, self._contacts
-        if election is None:
-            return False
-        if not contacts.lists_itself:
-            self.follow_seeds()  # the answer may show which seed lists this process
-        election.on_seen(reply.sender, asked is not None and asked.seed in contacts.seeds, now)
-        if asked is None or reply.status is not JoinStatus.GRANTED or now < contacts.cluster_until:
-            return False
-        asked_at = asked.until - self._settings.join_attempt_timeout
-        return election.on_granted(reply.sender, asked_at, now, wins_ties=contacts.wins_ties)
-
-    def founds_after_round(self, former: RollCall | None, now: float) -> bool:
-        """Return whether to found a cluster, now that a round has found none.
-
-        ``former`` are the voters of the cluster that has evicted this process.
-        """
-        contacts = self._contacts
-        if not (self.is_founder or self._stands_in) or (former is not None and not former.has_ended):
-            return False
-        # a single seed has no other to wait for
-        delay = self._settings.bootstrap_delay if contacts.seeds or contacts.next_seeds else 0.0
-        # an evicted process draws other former members for each round, and need not ask those again
-        answered = () if former is None else former.replaced
-        has_asked_all = set(contacts.next_seeds) <= {*contacts.seeds, *answered}
-        return has_asked_all and now >= max(self._began + delay, contacts.cluster_until)
+    def _update_election(self, now: float) -> Rule:
+        """Decide, and let this process abstain unless higher seeds have to wait for it."""
+        rule = self.decide(now)
+        is_seed = self.is_electing and self.contacts.is_seed and (self.follows_seeds or not self._is_survivor)
+        self._election.is_seed = is_seed and rule not in (Rule.JOIN, Rule.UNLISTED)
+        return rule

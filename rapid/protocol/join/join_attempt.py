@@ -8,6 +8,8 @@ from math import inf
 
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.context import Context
+from rapid.protocol.founding_rules import Rule
+from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import NO_TRUSTED_CLUSTERS, Contacts, TrustedClusters, not_admitted
 from rapid.protocol.join.founding import Founding
 from rapid.protocol.join.join_round import JoinRound
@@ -16,7 +18,6 @@ from rapid.protocol.join.phases import Asked, Asking, Fetching, Observed, Phase,
 from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.join.timeouts import Timeouts
 from rapid.protocol.messages import (
-    PROTOCOL_VERSION,
     Admitted,
     EmbargoNotice,
     JoinReply,
@@ -77,17 +78,9 @@ class JoinAttempt:
         self._is_first_join = context.configuration is None
         self._deadline = deadline
         self._contacts = Contacts(member.endpoint, settings, trusted)
-        self._follows_seeds = self._is_first_join and context.witness is None
-        """Whether the order of the seeds decides who founds. An evicted process also asks former members."""
-        self._founding = Founding(
-            member,
-            settings,
-            self._contacts,
-            now,
-            allowed=founds,
-            expected=expected,
-            may_stand_in=self._follows_seeds,
-        )
+        self._began, self._founds = now, founds
+        election = BootstrapElection(member.endpoint, expected if founds else 1, settings)
+        self.founding = Founding(context, self._contacts, election, is_eligible=founds and member.votes)
         self._timeouts = Timeouts(settings)
         self.contact: Endpoint | None = None
         """The peer whose reply this process follows; None before that, and after it has given up."""
@@ -108,7 +101,6 @@ class JoinAttempt:
     def on_discovered(self, seeds: Sequence[Endpoint]) -> None:
         """Set the seeds for the next round."""
         self._contacts.on_discovered(seeds)
-        self._founding.follow_seeds()
 
     def may_be_admitted(self, now: float) -> bool:
         """Return whether the cluster may still admit this process."""
@@ -124,7 +116,7 @@ class JoinAttempt:
         ``waits``, it repeats the message for as long as it would wait for observers, and they answer if it
         was admitted.
         """
-        self._founding.give_up()
+        self._founds = False
         self.contact = None
         if self._target is None:
             self.due = inf
@@ -235,7 +227,7 @@ class JoinAttempt:
     def serves(self, request: JoinRequest) -> bool:
         """Return whether this process, as a seed, may take that joiner along into its cluster."""
         is_follower = request.sender not in self._contacts.seeds and not request.candidate
-        is_electing = self._founding.is_electing and self.contact is None
+        is_electing = self.founding.is_electing and self.contact is None
         return is_follower and self.is_seed and not is_electing and not self.has_given_up
 
     @property
@@ -244,11 +236,13 @@ class JoinAttempt:
 
     def describe_clusters(self, joiner: Endpoint, now: float) -> tuple[bool, ClusterId | None]:
         """Return whether this process has recently heard of a cluster, and an ended one to tell of."""
-        return now < self._contacts.cluster_until, self._founding.tell_ended(joiner)
+        # a joiner that is no seed asks no survivor, and would withhold its vote while survivors probe it
+        is_follower = self.founding.is_electing and joiner not in self._contacts.seeds
+        return now < self._contacts.cluster_until, self._contacts.ended if is_follower else None
 
     def on_requested(self, request: JoinRequest, now: float) -> JoinStatus:
         """Answer a joiner while this process is not in a cluster itself."""
-        return self._founding.vote(request, now)
+        return self.founding.vote(request, now) if self._founds else JoinStatus.NOT_A_MEMBER
 
     def on_replied(self, reply: JoinReply, now: float) -> Outcome | None:
         """Handle the answer of a seed or an observer."""
@@ -272,7 +266,6 @@ class JoinAttempt:
                 # the seed is another address of this process, or a balancer that also leads to others
                 self._asking.round.repeat(asked.seed, SELF_CHECKS)
                 self._contacts.is_me(asked.seed)
-                self._founding.follow_seeds()
             self._ask_next_now(now)
             return None
         if asked is not None:
@@ -290,7 +283,9 @@ class JoinAttempt:
         self._contacts.answers.record(asked.seed, Answer.FOREIGN)
         mine, theirs = self._outbox.cluster_name, reply.cluster_name
         detail = f"this process has the cluster name {mine!r}, and the seed has {theirs!r}"
-        waits = self._founding.is_founder or self._founding.is_electing
+        waits = self._founds and (
+            self.founding.is_electing or (self._contacts.is_first_seed and self.member.votes)
+        )
         return self._on_refusal(reply.sender, detail, asked, now, final=not waits)
 
     def on_admitted(self, admitted: Admitted, now: float) -> None:
@@ -317,7 +312,7 @@ class JoinAttempt:
 
         An election counts the processes that ask each seed, so its participants keep asking all.
         """
-        return self._is_first_join and not self._contacts.is_seed and not self._founding.is_electing
+        return self._is_first_join and not self._contacts.is_seed and not self.founding.is_electing
 
     def _extend_deadline(self, now: float) -> None:
         if self._deadline < now + self._settings.join_timeout:
@@ -396,8 +391,9 @@ class JoinAttempt:
         if self.former is not None and asked is not None and asked.seed == reply.sender:
             self.former.record_outsider(reply.sender, reply.node_id)
         self._asking.round.add(reply.observers)
-        if self._founding.count(reply, asked, now):
-            return self._end(FoundCluster())
+        self.founding.count(reply, asked, now)
+        if self._founds and reply.status is JoinStatus.GRANTED and self.founding.decide(now) is Rule.ELECT:
+            return self._end(FoundCluster(Rule.ELECT))
         self._ask_next_now(now)
         return None
 
@@ -459,30 +455,27 @@ class JoinAttempt:
 
     def _ask_next(self, now: float) -> None:
         """Send a join request to the next peer, asking for its vote if this process is the candidate."""
-        settings, member = self._settings, self.member
         seed = self._asking.ask_next(now)
         self._contacts.answers.on_asked(seed)
-        self._outbox.send(
-            seed,
-            JoinRequest(
-                member.endpoint,
-                member.node_id,
-                PROTOCOL_VERSION,
-                settings.k,
-                settings.h,
-                settings.l,
-                self._cluster_id,
-                self._asking.attempt,
-                self._founding.is_candidate(now),
-                to_seed=self._is_first_join and seed in self._contacts.seeds,
-                abstains=self._founding.abstains,
-            ),
+        to_seed = self._is_first_join and seed in self._contacts.seeds
+        request = self.founding.create_request(
+            self.member.node_id, self._asking.attempt, now, to_seed=to_seed, cluster_id=self._cluster_id
         )
+        self._outbox.send(seed, request)
+
+    def _has_searched(self, now: float) -> bool:
+        """Return whether all peers were asked for long enough, and any former cluster has ended."""
+        contacts, former = self._contacts, self.former
+        # a single seed has no other to wait for
+        delay = self._settings.bootstrap_delay if contacts.seeds or contacts.next_seeds else 0.0
+        # an evicted process draws other former members for each round, and need not ask those again
+        has_asked_all = set(contacts.next_seeds) <= {*contacts.seeds, *(former.replaced if former else ())}
+        return has_asked_all and now >= self._began + delay and (former is None or former.has_ended)
 
     def _end_round(self, now: float) -> Outcome | None:
         """End a round without admission: found a cluster if allowed, or back off and ask again."""
-        if self._founding.founds_after_round(self.former, now):
-            return self._end(FoundCluster())
+        if self._founds and (rule := self.founding.decide(now)).founds and self._has_searched(now):
+            return self._end(FoundCluster(rule))
         self._outbox.put(Discover())
         self._schedule(now + self._asking.back_off() * (0.5 + self._rng.random()), now)
         self._asking.round = self._next_round()
@@ -493,7 +486,7 @@ class JoinAttempt:
         if self._is_follower and len(peers) > 1:  # so that the seeds share the joiners
             first = self._rng.randrange(len(peers))
             peers = peers[first:] + peers[:first]
-        return JoinRound(self.member.endpoint, (*peers, *self._founding.peers))
+        return JoinRound(self.member.endpoint, (*peers, *self.founding.peers))
 
     def _ask_next_now(self, now: float) -> None:
         """Ask the next peer at once, unless observers were asked."""
@@ -506,9 +499,7 @@ class JoinAttempt:
         """The reason why joining is taking long."""
         admission = self._admission_problem if self._contacts.answers.select(Answer.MEMBER) else ""
         problem = (self._refusal or admission or self._last_problem) + self._contacts.problems(self.member)
-        obstacle = (
-            self._founding.explain(self._context.now) if self._follows_seeds and not self._refusal else ""
-        )
+        obstacle = self.founding.explain(self._context.now) if self._founds and not self._refusal else ""
         return f"{problem}; {obstacle}" if obstacle else problem
 
     def _end(self, outcome: Outcome) -> Outcome:

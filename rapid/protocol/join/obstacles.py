@@ -1,30 +1,48 @@
-"""Explains why no process founds a cluster, and what to do about it."""
+"""Explains why no process founds a cluster, or why a new one does not work, and what to do about it."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
 from rapid.overlay.member import Endpoint
+from rapid.protocol.founding_rules import Rule
 from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import Contacts
 from rapid.protocol.join.seed_answers import Answer
 
 NAMED = 3
 """The most seeds that one list names. A status report has room for 600 characters."""
+GATHERS = "this new cluster waits for"
 _NO_ANSWER = (Answer.SILENT, Answer.CLOSED)
 
 
-def explain_no_founder(contacts: Contacts, election: BootstrapElection | None) -> str:
-    """Return who answers, why nobody founds, and a remedy; empty while a seed may be in a cluster.
+def explain_gathering(needed: int, missing: Sequence[Endpoint]) -> str:
+    """Return why a new cluster holds back exclusive work, and the remedies."""
+    return (
+        f"{GATHERS} {max(needed, 2)} of its seeds, as the others could found a second one: start or reconnect"
+        f" {_name(missing) or 'them'}, or call force_new_cluster() here if they are down and stay down"
+    )
 
-    ``election`` is None without ``bootstrap_expect``.
-    """
+
+def explain_no_founder(rule: Rule, contacts: Contacts, election: BootstrapElection) -> str:
+    """Return who answers, why nobody founds, and a remedy; empty while a seed may be in a cluster."""
     answers = contacts.answers
     if answers.select(Answer.MEMBER, None) or contacts.first_seed is None:
         return ""
     if hesitant := answers.select(Answer.HESITANT):
         return f"no cluster is founded yet, because {_name(hesitant)} recently heard of one"
-    cause = _explain_first_seed(contacts) if election is None else _explain_election(contacts, election)
+    silent = _name(answers.select(Answer.SILENT))
+    if rule is Rule.UNLISTED and silent:
+        cause = (
+            "this process is not in its own seeds, and a silent seed may have founded a cluster alone: start"
+            f" {silent}, or give all processes the same seeds, their own addresses included"
+        )
+    elif rule is Rule.OLDER:
+        cause = f"a silent seed of an older release may have founded a cluster alone: start {silent}"
+    else:
+        cause = (
+            _explain_election(contacts, election) if election.expected > 1 else _explain_first_seed(contacts)
+        )
     if not cause:
         return ""
     if outside := answers.select(Answer.OUTSIDE):

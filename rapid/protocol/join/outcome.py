@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from rapid.protocol.founding_rules import Rule
+
 
 class FoundCluster(NamedTuple):
     """No cluster exists, and this process has to found it."""
+
+    rule: Rule
 
 
 class GaveUp(NamedTuple):

@@ -1,4 +1,4 @@
-"""Decides whether a survivor founds the next cluster, after its own has ended (docs/ownership.md)."""
+"""The rounds in which a survivor asks the seeds, after its cluster has ended (docs/ownership.md)."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import LEVEL_0_6, Endpoint, level_of
 from rapid.protocol.context import Context
+from rapid.protocol.founding_rules import Rule
 from rapid.protocol.join.bootstrap_election import BootstrapElection
 from rapid.protocol.join.contacts import NO_TRUSTED_CLUSTERS, Contacts
-from rapid.protocol.join.obstacles import explain_no_founder
+from rapid.protocol.join.founding import Founding
 from rapid.protocol.join.phases import ATTEMPT_LIMIT, Asked
 from rapid.protocol.join.seed_answers import Answer
-from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, JoinStatus
+from rapid.protocol.messages import JoinReply, JoinRequest, JoinStatus
 
 ASKING = 16
 """So many seeds ask all others, the first or the lowest ones. The rest only vote, which bounds the load."""
@@ -24,9 +25,8 @@ OLDER_LIMIT = 64
 class Replacement:
     """Asks the seeds in rounds, as a joiner does, while this process keeps its last view.
 
-    With ``bootstrap_expect`` the process takes part in the election of a founder. Without it, the process
-    may stand in for a first seed that is down. A witness chooses the founder itself. The rounds have no
-    timer, because a survivor probes its seeds all the time, and each input calls :meth:`advance`.
+    The rounds have no timer, because a survivor probes its seeds all the time, and each input calls
+    :meth:`advance`. With a witness there are no rounds, because its list names the founder.
     """
 
     def __init__(self, context: Context) -> None:
@@ -34,18 +34,19 @@ class Replacement:
         self._older = BoundedDict[Endpoint, None](OLDER_LIMIT)
         """The voters whose last known process ran a release that founds a cluster without waiting."""
         self._election = BootstrapElection(context.me, context.options.bootstrap_expect, context.settings)
-        self._contacts: Contacts | None = None
-        """None until this process is known to be wanted as a seed."""
+        self._founding: Founding | None = None
+        self._is_asked = self._asks_for_votes = False
         self._pending: dict[int, Asked] = {}
         self._attempt = ATTEMPT_LIMIT
         """Counts down, so that an evicted process can tell the answers to its attempt to join from these."""
         self._round_ends = -inf
-        self._asks_for_votes = self._is_elected = False
 
     def on_installed(self, configuration: Configuration) -> None:
         """Stop asking, because this process has a new view."""
-        self._contacts, self._pending, self._round_ends = None, {}, -inf
-        self._asks_for_votes = self._is_elected = self._election.is_seed = False
+        context = self._context
+        self._founding, self._pending, self._round_ends, self._is_asked = None, {}, -inf, False
+        if self._is_electing and context.member.votes and context.me not in context.seeds and self._may_ask:
+            context.gathering.identify_seeds(configuration)
         if self._is_electing and (self._older or configuration.level < LEVEL_0_6):
             for voter in filter(None, map(configuration.participant, configuration.voters)):
                 if level_of(voter) < LEVEL_0_6:
@@ -55,23 +56,14 @@ class Replacement:
 
     def vote(self, request: JoinRequest, now: float) -> JoinStatus:
         """Answer a process that looks for a cluster, with this process' vote if it is a candidate."""
-        if request.sender == self._context.me:  # it has asked another of its own addresses
-            return JoinStatus.NOT_A_MEMBER
-        if self._may_ask:
-            contacts = self._follow_seeds()
-            if self._is_electing:
-                contacts.on_requested(request)
-                self._election.on_requested(request, request.sender in contacts.next_seeds, now)
-        if not (request.candidate and self._election.grant(request.sender, now)):
-            return JoinStatus.NOT_A_MEMBER
-        self._is_elected = False
-        return JoinStatus.GRANTED
+        self._is_asked = True  # it may be a seed under another address
+        return self.follow_seeds().vote(request, now)
 
     def on_replied(self, reply: JoinReply, now: float) -> bool:
         """Handle a reply; return False if it answers no request of these rounds."""
-        asked, contacts = self._pending.pop(reply.attempt, None), self._contacts
-        if asked is None or contacts is None:
+        if (asked := self._pending.pop(reply.attempt, None)) is None or self._founding is None:
             return False
+        contacts = self._founding.contacts
         if reply.node_id == self._context.node_id:
             contacts.is_me(asked.seed)
         elif reply.cluster_name != self._context.outbox.cluster_name:
@@ -79,52 +71,47 @@ class Replacement:
         else:
             contacts.on_answered(reply, now)
             contacts.on_seed_answered(asked.seed, reply)
-            if self._is_electing and Answer.of(reply) is not Answer.MEMBER:
-                self._count(contacts, reply, asked, now)
+            if Answer.of(reply) is not Answer.MEMBER:
+                self._founding.count(reply, asked, now)
         return True
 
     def on_refused(self, address: Endpoint) -> None:
         """Record that no process listens at an address."""
-        if self._contacts is not None:
-            self._contacts.answers.record(address, Answer.CLOSED)
+        if self._founding is not None:
+            self._founding.contacts.answers.record(address, Answer.CLOSED)
             self._pending = {number: one for number, one in self._pending.items() if one.seed != address}
 
-    def advance(self, now: float) -> bool:
-        """Return whether to found the next cluster now. Otherwise begin the next round, if it is due."""
-        context = self._context
-        if self._contacts is None and not (context.me in context.seeds and self._may_ask):
-            return False
-        contacts = self._follow_seeds()
-        may_found = now >= contacts.cluster_until and self._is_eligible
-        if self._is_electing:
-            may_found = may_found and not self._fears_older(contacts)
-        is_chosen = self._is_elected if self._is_electing else contacts.stands_in
-        if may_found and is_chosen and now < self._round_ends:
-            return True
-        is_candidate = may_found and self._is_electing and self._election.is_candidate(now)
+    def advance(self, now: float, *, is_first_survivor: bool = False) -> Rule:
+        """Begin the next round if it is due, and return the rule that says whether to found a cluster."""
+        context, founding = self._context, self.follow_seeds()
+        rule = founding.decide(now, is_first_survivor=is_first_survivor)
+        if rule is Rule.SURVIVOR or not ((self._is_asked or context.me in context.seeds) and self._may_ask):
+            return rule
+        is_candidate = founding.is_candidate(now)
         if now >= self._round_ends or (is_candidate and not self._asks_for_votes):
-            self._begin_round(contacts, now, is_candidate=is_candidate)
-        return False
+            self._begin_round(founding, now, is_candidate=is_candidate)
+            return founding.decide(now)  # a stand-in needs the answers of this round
+        return rule
 
-    def count_needed_members(self) -> int:
-        """Return how many members a cluster that this process founds must have had before its first lease.
-
-        The other seeds must be too few to elect another founder, or to work with the lowest seed. That one
-        needs no election, and so also continues a cluster that had shrunk to a minority of the seeds.
-        """
-        context, mine = self._context, self._context.configuration
-        if not self._is_electing or context.witness is not None:
-            return 0
-        contacts = self._follow_seeds()
-        needed = min((contacts.seed_count - contacts.is_lowest_seed) // 2 + 1, self._election.expected)
-        return needed if mine is None or self._is_elected else min(needed, mine.size)
+    def follow_seeds(self) -> Founding:
+        """Return this process' part in the founding, with the present seeds."""
+        context = self._context
+        if self._founding is None:
+            self._founding = Founding(
+                context,
+                Contacts(context.me, context.settings, NO_TRUSTED_CLUSTERS),
+                self._election,
+                is_eligible=context.member.votes and context.options.cluster_id is None,
+                is_survivor=True,
+                older=self._older,
+            )
+        self._founding.contacts.on_discovered(context.seeds)
+        return self._founding
 
     @property
     def obstacle(self) -> str:
         """Why the seeds found no cluster, with a remedy; empty if this process does not know."""
-        if self._contacts is None or self._context.now < self._contacts.cluster_until:
-            return ""
-        return explain_no_founder(self._contacts, self._election if self._is_electing else None)
+        return "" if self._founding is None else self._founding.explain(self._context.now)
 
     @property
     def _is_electing(self) -> bool:
@@ -139,55 +126,18 @@ class Replacement:
             rank = seeds.index(me) if me in seeds else 0  # it may be a seed under another address
         return rank < ASKING and self._context.witness is None
 
-    @property
-    def _is_eligible(self) -> bool:
-        return self._context.member.votes and self._context.options.cluster_id is None
-
-    def _fears_older(self, contacts: Contacts) -> bool:
-        """Return whether a silent seed may run an older release, and so may have founded a cluster alone."""
-        answers = contacts.answers
-        unheard = any(answers.get(voter) in (None, Answer.SILENT) for voter in self._older)
-        return unheard and bool(answers.select(None, Answer.SILENT))
-
-    def _follow_seeds(self) -> Contacts:
-        context = self._context
-        if self._contacts is None:
-            self._contacts = Contacts(context.me, context.settings, NO_TRUSTED_CLUSTERS)
-        self._contacts.on_discovered(context.seeds)
-        self._election.is_seed = self._is_electing and self._contacts.is_seed and self._is_eligible
-        self._election.seeds = self._contacts.seed_count
-        return self._contacts
-
-    def _count(self, contacts: Contacts, reply: JoinReply, asked: Asked, now: float) -> None:
-        self._election.on_seen(reply.sender, asked.seed in contacts.next_seeds, now)
-        if reply.status is JoinStatus.GRANTED:
-            asked_at = asked.until - self._context.settings.join_attempt_timeout
-            ties = contacts.wins_ties
-            self._is_elected = self._election.on_granted(reply.sender, asked_at, now, wins_ties=ties)
-
-    def _begin_round(self, contacts: Contacts, now: float, *, is_candidate: bool) -> None:
-        context, settings = self._context, self._context.settings
+    def _begin_round(self, founding: Founding, now: float, *, is_candidate: bool) -> None:
+        context, contacts = self._context, founding.contacts
         for asked in self._pending.values():
             if asked.until <= now:
                 contacts.answers.record(asked.seed, Answer.SILENT)
         self._pending = {number: asked for number, asked in self._pending.items() if now < asked.until}
-        self._round_ends = now + settings.join_attempt_timeout
-        self._asks_for_votes, self._is_elected = is_candidate, False
-        abstains = self._is_electing and not self._election.is_seed and not self._fears_older(contacts)
-        for peer in dict.fromkeys((*contacts.next_seeds, *(self._election.seen if is_candidate else ()))):
+        self._round_ends, self._asks_for_votes = now + context.settings.join_attempt_timeout, is_candidate
+        for peer in dict.fromkeys((*contacts.next_seeds, *(founding.peers if is_candidate else ()))):
             self._attempt = self._attempt - 1 if self._attempt > ATTEMPT_LIMIT // 2 else ATTEMPT_LIMIT
             self._pending[self._attempt] = Asked(peer, self._round_ends)
             contacts.answers.on_asked(peer)
-            request = JoinRequest(
-                context.me,
-                context.node_id,
-                PROTOCOL_VERSION,
-                settings.k,
-                settings.h,
-                settings.l,
-                attempt=self._attempt,
-                candidate=is_candidate,
-                to_seed=peer in contacts.next_seeds,
-                abstains=abstains,
+            to_seed = peer in contacts.next_seeds
+            context.outbox.send(
+                peer, founding.create_request(context.node_id, self._attempt, now, to_seed=to_seed)
             )
-            context.outbox.send(peer, request)

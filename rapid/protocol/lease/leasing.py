@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.founding_rules import Rule
 from rapid.protocol.lease.keeper import LeaseKeeper
 from rapid.protocol.lease.own_lease import NUMBER_BITS, RETRY_AFTER
 from rapid.protocol.lease.starvation import Starvation
@@ -87,7 +88,7 @@ class Leasing:
                 context.lease.on_queried(now)
                 if not context.lease.released:
                     self._await_release[message.sender] = number
-                is_free = now >= context.embargo.until and context.absence.may_grant(now)
+                is_free = context.decide_work(now) is Rule.WORK and context.absence.may_grant(now)
                 granted = self._epoch.grants_leases and is_free
                 self._send(message.sender, self._grant(number, granted=granted, now=now), now)
             case LeaseGrant() if self._keeper is not None:
@@ -99,6 +100,7 @@ class Leasing:
                 until = context.lease.until
                 if until > now:  # not an answer from before a suspension
                     context.absence.end_wait()
+                    context.embargo.end_gathering()  # a majority no longer waits
                 context.outbox.notify(
                     LeaseRenewed(mine.cluster_id, mine.version, until, self._settled, self._installed)
                 )

@@ -41,7 +41,6 @@ class Absence:
         """Forget everything, because this process enters a cluster or leaves one."""
         self._withdraw_era()
         self.due: float = inf
-        self._needed_members = 0
         self._waits_until = -inf
         self._looks_until = -inf
         self._watches_until = -inf
@@ -65,14 +64,8 @@ class Absence:
     def may_grant(self, now: float) -> bool:
         """Return whether this voter has dealt with its last absence."""
         is_absent = self._began is not None or self._context.embargo.is_outranked
-        is_waiting = now < max(self._waits_until, self._looks_until) or self._needed_members > 1
-        if (witness := self._context.witness) is not None and not witness.is_cleared(now):
-            return False
+        is_waiting = now < max(self._waits_until, self._looks_until)
         return not (is_absent or is_waiting or self.awaits_era or self.due < inf)
-
-    def await_members(self, count: int) -> None:
-        """Grant nothing until a view has this many members: the other seeds could found a second cluster."""
-        self._needed_members = count
 
     def begin_look(self, now: float) -> None:
         """Grant nothing until the seeds were looked up and probed, because this cluster has been idle."""
@@ -102,8 +95,6 @@ class Absence:
 
     def follow(self, mine: Configuration, now: float) -> bool:
         """Follow the quorum and the agreed values after an input; return whether there is a new write."""
-        if self._needed_members and mine.size >= self._needed_members:
-            self._needed_members = 0
         if self._context.quorum_lost:
             self._begin(now)
         elif self._began is not None:

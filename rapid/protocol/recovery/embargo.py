@@ -35,7 +35,7 @@ class Embargo:
     """One member's knowledge of its cluster's embargo, which probes and their answers spread.
 
     ``until`` is its end, and ``due`` the next time to :meth:`wake`. The cluster is ``recent`` until its first
-    embargo ends.
+    embargo has ended, and it has no ``awaited_seeds``: the number of seeds that it needs before it works.
     """
 
     def __init__(self, settings: Settings, outbox: Outbox) -> None:
@@ -47,6 +47,7 @@ class Embargo:
         self.until: float = -inf
         self.due: float = inf
         self.recent: bool = False
+        self.awaited_seeds: int = 0
 
     @property
     def is_outranked(self) -> bool:
@@ -57,13 +58,18 @@ class Embargo:
         """Start over in another cluster, with its ``notice``. A recent one always has an embargo."""
         self._end()
         self._serial, self.until, self.recent = 0, -inf, recent
+        self.awaited_seeds = notice.awaited_seeds if recent and notice is not None else 0
         if notice is not None or recent:
             self.adopt(notice or EmbargoNotice(FOUNDING, self._duration), now)
 
     @property
     def is_first(self) -> bool:
         """Whether the embargo of the founding lasts, and no rival has prolonged it."""
-        return self.recent and self._serial == FOUNDING
+        return self.recent and self._serial == FOUNDING and self.due < inf
+
+    def end_gathering(self) -> None:
+        """Stop waiting for seeds."""
+        self.awaited_seeds, self.recent = 0, self.recent and self.due < inf
 
     def lift(self) -> None:
         """End the embargo early, because no other cluster can be working."""
@@ -91,8 +97,8 @@ class Embargo:
 
     def notice(self, now: float) -> EmbargoNotice | None:
         """Return the notice for other members. After an embargo it keeps their serials up to date."""
-        if now < self.until:
-            return EmbargoNotice(self._serial, self.until - now, self._rival, self._contact)
+        if (seconds := max(0.0, self.until - now)) or self.awaited_seeds:
+            return EmbargoNotice(self._serial, seconds, self._rival, self._contact, self.awaited_seeds)
         return EmbargoNotice(self._serial, 0.0) if self._serial > FOUNDING else None
 
     def wake(self, now: float) -> None:
@@ -103,4 +109,4 @@ class Embargo:
         if self._rival is not None:
             self._outbox.notify(Outranked(None))
         self._rival = self._contact = None
-        self.due, self.recent = inf, False
+        self.due, self.recent = inf, bool(self.awaited_seeds)

@@ -8,6 +8,7 @@ from rapid.detection.delays import TIMEOUT_PER_LAG
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol.context import Context
+from rapid.protocol.founding_rules import Rule
 from rapid.protocol.messages import Probe, ProbeAck
 from rapid.protocol.outputs import ForceNewClusterRejected
 from rapid.protocol.recovery.roll_call import RollCall
@@ -111,7 +112,8 @@ class Forcing:
                 " this process was evicted and will rejoin that cluster automatically; if that cluster has"
                 " no quorum either, force a new cluster there"
             )
-        if self.peers is None and roll.has_quorum:
+        awaits_seeds = self._context.decide_work(self._context.now) is Rule.GATHER
+        if self.peers is None and roll.has_quorum and not awaits_seeds:
             return (
                 f"{roll.answering_voters} of the {old.voter_count} voters of version {old.version} answer: "
                 "they are a quorum and need no new cluster"

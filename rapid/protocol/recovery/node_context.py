@@ -1,4 +1,4 @@
-"""The part of ``Context`` that ``Absence`` and ``Witness`` use. It owns both, so they cannot import it."""
+"""The part of ``Context`` that the parts of recovery use. It owns them, so they cannot import it."""
 
 from collections import Counter
 from random import Random
@@ -27,6 +27,7 @@ class NodeContext(Protocol):
     configuration: Configuration | None
     gossip: Gossip | None
     quorum_lost: bool
+    seeds: tuple[Endpoint, ...]
     lineage: Lineage
     embargo: Embargo
     writes: OwnWrites

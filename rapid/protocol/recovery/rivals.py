@@ -141,7 +141,8 @@ class Rivals:
 
     def _may_try(self, cluster_id: ClusterId, now: float) -> bool:
         context = self._context
-        succeeds, settled = context.lineage.succeeds(cluster_id), now >= self._settles_at
+        succeeds = context.lineage.succeeds(cluster_id)
+        settled = now >= self._settles_at and not context.embargo.awaited_seeds
         allowed = may_move(
             context.options, context.summary(), succeeds, settled=settled, remembers=context.remembers
         )

@@ -94,7 +94,10 @@ class Search:
             seeds = [seeds[0], *context.rng.sample(seeds[1:], PROBED_AT_ONCE - 1)]
         for seed in seeds:
             context.stats["seeds_probed"] += 1
-            context.probe_address(seed)
+            if context.options.bootstrap_expect > 1:
+                context.gathering.probe(seed)
+            else:
+                context.probe_address(seed)
 
     def wake(self, now: float) -> None:
         if now < self.due:

@@ -41,6 +41,7 @@ def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: fl
     if context.witness is not None:
         ack.cleared, ack.has_claim = context.witness.is_cleared(now), context.witness.has_claim
     ack.leaseless = context.lease.is_lacking(now)
+    ack.elects = context.options.bootstrap_expect > 1
     if (applicant := probe.applicant) is not None and context.options.checks:
         # a stranger must not choose what the application's check connects to
         is_former_member = applicant.endpoint == probe.sender and context.is_known(probe.sender)

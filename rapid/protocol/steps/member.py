@@ -80,6 +80,7 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
         state.follow(parts.monitor.on_answered(ack.sender, node_id, ack.sequence, now), now)
     parts.join_handler.on_answered(ack.sender, ack.node_id, now)
     parts.context.absence.on_ack(ack, state.configuration)
+    parts.context.gathering.on_ack(ack)
     if state.forcing is not None:
         state.forcing.on_heard(ack)
     if state.seat is not None and state.seat.check is not None:
@@ -108,6 +109,8 @@ def compare(parts: Parts, state: Membership, theirs: Probe | ProbeAck, token: To
         parts.search.stragglers.pop(peer, None)
     if theirs.embargo is not None and mine.participant(peer) is not None:
         parts.rivals.on_notice(theirs.embargo, now)
+    if parts.context.embargo.awaited_seeds and peer in mine:
+        parts.context.gathering.on_member_heard(theirs)
     if mine.version < theirs.version <= mine.version + acceptance.VERSIONS_AHEAD:
         state.catch_up(peer, now)
     return theirs.version == mine.version and bool(theirs.size)

@@ -57,7 +57,7 @@ class Crowd:
         following = []
         for life in self.world.live:
             joining = life.node._parts.state.attempt
-            candidate = joining._founding._election if joining is not None else None
+            candidate = joining.founding._election if joining is not None else None
             if candidate is not None and candidate._candidate == endpoint:
                 clock = life.clock(self.world.now)
                 following += [life.host.endpoint] if candidate._has_granted(clock) else []

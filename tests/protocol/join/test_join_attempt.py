@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 
 from rapid.overlay.member import ClusterId, Endpoint, NodeId
-from rapid.protocol.join import join_attempt
+from rapid.protocol.join import founding
 from rapid.protocol.join.contacts import CLUSTER_MEMORY, TrustedClusters
 from rapid.protocol.messages import (
     PROTOCOL_VERSION,
@@ -127,7 +127,7 @@ def refusal(settings: Settings, *, protocol: int = PROTOCOL_VERSION, **options: 
     stage.form(2)
     stage.settings, stage.options, began = settings, options, stage.now
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(join_attempt, "PROTOCOL_VERSION", protocol)
+        patch.setattr(founding, "PROTOCOL_VERSION", protocol)
         joiner = stage.add(9, 0, 1)
         assert stage.until(lambda: stage.told(joiner, JoinFailed))
     assert stage.now - began < 0.1

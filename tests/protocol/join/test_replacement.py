@@ -32,10 +32,11 @@ class Survivor:
         members = [Member(at(n), NodeId.draw(Random(n), level)) for n, level in enumerate(levels)]
         self.context.install(view := Configuration.of(HERE, 7, members, LAN.k))
         self.replacement.on_installed(view)
+        self.probes = {send.to: send.message for send in self.context.outbox.drain()}
 
     def founds(self, after=0.0):
         self.now = self.context.now = self.now + after
-        founds = self.replacement.advance(self.now)
+        founds = self.replacement.advance(self.now).founds
         self.asked |= {send.to: send.message for send in self.context.outbox.drain()}
         return founds
 
@@ -118,10 +119,10 @@ def test_a_silent_seed_of_an_older_release_may_have_founded_alone(end):
 
 @pytest.mark.parametrize(
     ("me", "seeds", "expected", "needed"),
-    [(0, 3, 2, 2), (0, 4, 3, 2), (1, 4, 3, 3), (1, 5, 5, 3), (1, 7, 2, 2), (0, 3, 1, 0)],
+    [(0, 3, 2, 2), (0, 4, 3, 2), (1, 4, 3, 3), (1, 5, 5, 3), (1, 7, 2, 2)],
 )
 def test_a_founder_waits_until_the_other_seeds_are_too_few_to_found(me, seeds, expected, needed):
-    assert Survivor(me, seeds, expected).replacement.count_needed_members() == needed
+    assert Survivor(me, seeds, expected).replacement.follow_seeds().count_needed_seeds() == needed
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Member, NodeId
 from rapid.protocol.epoch.epoch import Epoch
+from rapid.protocol.founding_rules import Rule
 from rapid.protocol.messages import ProbeAck
 from rapid.protocol.outputs import Send
 from rapid.protocol.recovery.absence import QUESTIONS
@@ -274,7 +275,7 @@ def test_with_a_witness_a_member_holds_while_it_is_listed_and_grants_once_it_is_
     witness = voter.context.witness = Witness(voter.context, wait)
 
     def rights(now):
-        return voter.absence.may_hold(now), voter.absence.may_grant(now)
+        return voter.absence.may_hold(now), voter.context.decide_work(now) is Rule.WORK
 
     assert rights(0.0) == (False, False)
     for now in (0.0, 5.0, 10.0, 15.0):
@@ -284,12 +285,3 @@ def test_with_a_witness_a_member_holds_while_it_is_listed_and_grants_once_it_is_
         witness.on_list([ME], now, now)
     assert rights(30.0) == (True, True)
     assert rights(30.0 + wait) == (False, False)
-
-
-@pytest.mark.parametrize(("needed", "grants"), [(3, True), (4, False)])
-def test_a_founder_grants_nothing_until_enough_members_have_joined(needed, grants):
-    me = Voter()
-    me.absence.await_members(needed)
-    assert not me.absence.may_grant(1.0)
-    me.follow(1.0)
-    assert me.absence.may_grant(1.0) is grants

@@ -72,7 +72,7 @@ def test_each_rival_is_announced_once_and_so_is_the_end():
     ]
     assert outbox.stats["outranked"] == 2
     embargo.restart(20.0)
-    assert embargo.notice(20.0)[2:] == (None, None)
+    assert embargo.notice(20.0)[2:4] == (None, None)
 
 
 def test_entering_another_cluster_ends_the_embargo():

@@ -99,7 +99,7 @@ def test_the_embargo_is_flooded_along_the_rings_twice_a_second_at_most():
             to: probe.embargo for to, probe in sent_during(process, Probe, ack(5), now) if to != STRANGER
         }
         assert set(probes) == ({at(1), at(2)} if floods else set())
-        assert all(embargo[2:] == (ELSEWHERE, STRANGER) for embargo in probes.values())
+        assert all(embargo[2:4] == (ELSEWHERE, STRANGER) for embargo in probes.values())
     assert process.node.joining_id is None, "it has settled"
     assert len(process.events(OtherClusterFound)) == 1
 

@@ -1,0 +1,82 @@
+"""Who may found a cluster, and when a cluster may begin exclusive work: the table in docs/ownership.md."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+
+class Rule(Enum):
+    """The rows of that table, in its order."""
+
+    JOIN = auto()
+    SEEDLESS = auto()
+    SURVIVOR = auto()
+    HEARD = auto()
+    FIRST = auto()
+    STAND_IN = auto()
+    FOLLOW = auto()
+    UNLISTED = auto()
+    OLDER = auto()
+    ELECT = auto()
+    VOTE = auto()
+    WITNESS = auto()
+    EMBARGO = auto()
+    GATHER = auto()
+    WORK = auto()
+
+    @property
+    def founds(self) -> bool:
+        return self in (Rule.SEEDLESS, Rule.SURVIVOR, Rule.FIRST, Rule.STAND_IN, Rule.ELECT)
+
+
+class ProcessFacts(NamedTuple):
+    """What a process outside a living cluster knows."""
+
+    is_eligible: bool
+    """It votes, and neither ``cluster_id`` nor a state file binds it to a cluster."""
+    is_seedless: bool = False
+    is_first_survivor: bool = False
+    has_heard_of_cluster: bool = False
+    is_electing: bool = False
+    is_first_seed: bool = False
+    knows_of_end: bool = False
+    is_first_running_seed: bool = False
+    is_seed: bool = False
+    may_miss_seedless: bool = False
+    may_miss_older: bool = False
+    is_elected: bool = False
+
+
+class ClusterFacts(NamedTuple):
+    """What a member knows of its cluster."""
+
+    awaits_witness: bool
+    has_embargo: bool
+    awaits_seeds: bool
+
+
+def decide(facts: ProcessFacts | ClusterFacts) -> Rule:
+    """Return the first rule that applies. It is both the decision and its reason."""
+    if isinstance(facts, ProcessFacts):
+        rows = [
+            (Rule.JOIN, not facts.is_eligible),
+            (Rule.SEEDLESS, facts.is_seedless),
+            (Rule.SURVIVOR, facts.is_first_survivor),
+            (Rule.HEARD, facts.has_heard_of_cluster),
+            (Rule.FIRST, not facts.is_electing and facts.is_first_seed),
+            (Rule.STAND_IN, not facts.is_electing and facts.knows_of_end and facts.is_first_running_seed),
+            (Rule.FOLLOW, not (facts.is_electing and facts.is_seed)),
+            (Rule.UNLISTED, facts.may_miss_seedless),
+            (Rule.OLDER, facts.may_miss_older),
+            (Rule.ELECT, facts.is_elected),
+            (Rule.VOTE, True),
+        ]
+    else:
+        rows = [
+            (Rule.WITNESS, facts.awaits_witness),
+            (Rule.EMBARGO, facts.has_embargo),
+            (Rule.GATHER, facts.awaits_seeds),
+            (Rule.WORK, True),
+        ]
+    return next(rule for rule, applies in rows if applies)
