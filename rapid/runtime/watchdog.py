@@ -22,7 +22,7 @@ from rapid.protocol.outputs import (
     QuorumLost,
 )
 from rapid.protocol.recovery.listing import wait_for_lag
-from rapid.runtime import causes
+from rapid.runtime import causes, reloaders
 from rapid.runtime.journal import REMOVALS
 from rapid.runtime.seeds import PROVIDER
 from rapid.runtime.services.clock import clock
@@ -199,6 +199,18 @@ class Watchdog:
         self._check_founding()
         self._check_loopback(0 if self.feed.view is None else self.feed.view.size)
         self._check_work()
+        self._check_reloader()
+
+    def _check_reloader(self) -> None:
+        if "reloader" not in self.feed.problems and reloaders.is_supervisor():
+            reason = "the reloader never restarts this process, so its member runs the old code after an edit"
+            self.feed.problems["reloader"] = reason
+            log.report(
+                logging.WARNING,
+                "a member runs in the reloader's own process",
+                reason=reason,
+                remedy=reloaders.REMEDY,
+            )
 
     def _check_founding(self) -> None:
         problem, now = self.node.founding_problem, clock()
