@@ -346,6 +346,8 @@ class Cluster(Lifetime):
         until the sides reach each other. The others then move to the new one, or are evicted if they have
         ``rejoin=False``.
 
+        It also ends the wait of a new cluster that holds back exclusive work until more seeds have joined.
+
         It takes four ``settings.probe_timeout`` to find out which members are reachable. The new cluster has
         a new cluster id, and its versions continue those of the old one. A member that was evicted continues
         alone, and other evicted members then join it.
@@ -354,8 +356,8 @@ class Cluster(Lifetime):
             The first view of the new cluster.
 
         Raises:
-            QuorumError: A quorum answers, this member has to catch up first, or it is evicted and a member of
-                some cluster answers. Nothing has changed.
+            QuorumError: A quorum answers and waits for no seeds, this member has to catch up first, or it is
+                evicted and a member of some cluster answers. Nothing has changed.
             StateError: This process is not a member, or was closed meanwhile. Nothing has changed.
         """
         return await asyncio.wrap_future(self._services.require_run(or_resuming=True).force_new_cluster())
