@@ -73,6 +73,7 @@ COUNTERS: Final[dict[str, str]] = {
     "suspensions": "Times that this process was suspended for more than a lease, and paused its grants.",
     "embargoes_lifted": "Clusters founded here that started exclusive work at once, because their directory"
     " had no other cluster.",
+    "leaves_delayed": "Leaves that went on beyond their timeout, because the others needed this vote.",
     "merges_started": "Attempts to join another cluster while this member stays in its own.",
     "merges_failed": "Attempts to join another cluster that failed.",
     "merges": "Moves of this member to another cluster.",

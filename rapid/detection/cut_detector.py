@@ -111,6 +111,7 @@ class CutDetector:
         """The addresses of the joiners that were reported."""
         self.writes: dict[Value, None] = {}
         """The writes of agreed values that members have offered."""
+        self._passed_over: set[Endpoint] = set()
         self._changed = False
         self._proposal: Cut | None = None
         self._building: Computation[Cut | None] | None = None
@@ -262,6 +263,11 @@ class CutDetector:
         for process in self._requested:
             self._classify(process, self._subjects[process])
 
+    def pass_over(self, members: set[Endpoint]) -> None:
+        """Prefer other members than these when a cut needs a new voter."""
+        if members != self._passed_over:
+            self._passed_over, self._changed = set(members), True
+
     @property
     def has_routine_changes(self) -> bool:
         """Whether there are changes that :meth:`hurry` would let pass."""
@@ -344,6 +350,11 @@ class CutDetector:
         return [t.subject.endpoint for t in subjects if t.removes and not t.leaving]
 
     @property
+    def leaving(self) -> list[Endpoint]:
+        """The members whose request to leave any observer reports."""
+        return [reports.subject.endpoint for reports in self._subjects.values() if reports.leaving]
+
+    @property
     def reported(self) -> list[Endpoint]:
         """The members that any observer or voter reports as failed or unreachable."""
         reported = (endpoint for endpoint, rings in self._reported.items() if rings)
@@ -403,8 +414,9 @@ class CutDetector:
                     self._proposal = None
                     break
                 subjects = list(map(self._subjects.__getitem__, ready))
+                doubtful = self._passed_over.union(self.reported)
                 self._building = Computation(
-                    build_cut(self._configuration, subjects, self.writes, self.reported, self._max_failures)
+                    build_cut(self._configuration, subjects, self.writes, doubtful, self._max_failures)
                 )
             if not self._building.advance():
                 return None

@@ -17,6 +17,12 @@ def has_departing_voter(configuration: Configuration, cut: Cut) -> bool:
     return any(map(configuration.votes, departing))
 
 
+def list_heirs(configuration: Configuration, cut: Cut) -> list[Endpoint]:
+    """Return the members that the cut promotes, if they are the only voting members afterwards."""
+    promoted = [one.endpoint for one in cut.updated if one.votes and not configuration.votes(one.endpoint)]
+    return promoted if promoted and configuration.voting_members_after(cut) == len(promoted) else []
+
+
 def with_quorum(configuration: Configuration, cut: Cut) -> Cut:
     """Return the cut, changed so that a departing voter does not leave the quorum to seats.
 

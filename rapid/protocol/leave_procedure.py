@@ -7,9 +7,23 @@ from math import inf
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.protocol.context import Context
-from rapid.protocol.epoch.audience import asked
+from rapid.protocol.epoch.audience import FANOUT, asked
+from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Leaving
 from rapid.protocol.outbox import Outbox
+from rapid.protocol.outputs import LeaveDelayed
+from rapid.protocol.vote_check import VoteCheck
+from rapid.settings import Settings, is_given
+
+LONGEST_STAY = 4
+"""How many ``leave_timeout`` a needed voter stays at most. That is enough to detect and remove a failure."""
+CHECK_TIME = 1.5
+"""How many ``probe_timeout`` before its timeout a leaving voter begins to probe the others."""
+
+
+def longest_leave(settings: Settings) -> float:
+    """Return the seconds after which even a needed voter gives up. The application's own value is a limit."""
+    return settings.leave_timeout * (1 if is_given(settings, "leave_timeout") else LONGEST_STAY)
 
 
 def announce(
@@ -24,10 +38,13 @@ def announce(
 
 class LeaveProcedure:
     """The departure of one member. ``due`` is when it stops waiting, by default after
-    ``settings.leave_timeout``.
+    ``settings.leave_timeout``. ``probe_at`` is when it probes the voters next.
 
-    A member that learns of the decision on its removal stays for a while, until another member knows it too.
-    Otherwise the decision could be lost with this process.
+    A member that gives up has failed, as far as the others can tell. So a voter stays beyond the timeout if
+    they may need its vote, as they do to remove a voter that has just died.
+
+    A voter that learns of the decision on its removal stays for a while, until a remaining member knows it
+    too. Otherwise the decision could be lost with the leavers.
     """
 
     def __init__(self, context: Context, now: float, timeout: float | None = None) -> None:
@@ -35,11 +52,51 @@ class LeaveProcedure:
         self._agreed_at: int | None = None
         self._is_unconfirmed = False
         self._attempts = 0
-        self.due = now + (context.settings.leave_timeout if timeout is None else timeout)
+        self._successor: Configuration | None = None
+        """The configuration without this voter, one of whose members must learn of it."""
+        self._stays = False
+        self._check_time = CHECK_TIME * context.settings.probe_timeout
+        self.check = VoteCheck(context)
+        self.due = self.probe_at = self._limit = inf
+        if timeout is None:
+            self.shorten(now, context.settings.leave_timeout, longest_leave(context.settings))
+        else:
+            self.shorten(now, timeout, timeout)
 
     @property
     def agreed(self) -> bool:
         return self._agreed_at is not None and not self._is_unconfirmed
+
+    def shorten(self, now: float, timeout: float, limit: float) -> None:
+        """Give up after ``timeout`` seconds, or after ``limit`` if needed. Earlier deadlines stand."""
+        self._limit = min(self._limit, now + limit)
+        due, until = now + timeout, self._context.lease.until
+        if (
+            until < self._limit
+        ):  # the request waits for the end of the lease, which must not take all the time
+            due = max(due, max(now, until) + timeout / 2)
+        self.due = min(self.due, self._limit, inf if self._stays else due)
+        if self.due < self._limit and self._agreed_at is None:
+            self.probe_at = min(self.probe_at, max(now, self.due - self._check_time))
+
+    def wake(self, epoch: Epoch, now: float) -> None:
+        """Probe the voters before the timeout, and extend it while this vote is needed and can help."""
+        context, mine, check = self._context, epoch.configuration, self.check
+        if now >= self.probe_at:
+            self.probe_at = now + context.settings.probe_timeout / 2
+            if epoch.votes:
+                check.probe(mine, now)
+        if not epoch.votes or max(now, context.lease.until) >= self._limit:
+            return
+        if not (self._stays or now >= self.due):
+            return
+        since = now - self._check_time
+        if not check.can_agree(mine, now):
+            self.due = now
+        elif not (self._stays or check.is_spare(mine, epoch.detector.leaving, since)):
+            self._stays, self.due = True, self._limit
+            context.stats["leaves_delayed"] += 1
+            context.outbox.notify(LeaveDelayed(tuple(check.list_silent(mine, since)), self._limit - now))
 
     def announce(self, mine: Configuration, node_id: NodeId) -> None:
         """Send the leave request for this configuration, in which this member has ``node_id``."""
@@ -53,12 +110,28 @@ class LeaveProcedure:
         counts as agreed only when another member knows it.
         """
         self._agreed_at, self._is_unconfirmed = without_me.version, is_needed
+        self.probe_at = inf
         if not is_needed:
             self.due = min(self.due, now + 2 * self._context.settings.probe_interval)
 
-    def on_heard(self, version: int) -> bool:
-        """Record that a member has this version, and return whether the wait is over."""
+    def hand_over(self, successor: Configuration, now: float) -> None:
+        """Wait for a member of the decided configuration. Mostly its notice is on the way already."""
+        self._successor, self.probe_at = successor, now + self._context.settings.gossip_interval
+
+    def remind(self, now: float) -> None:
+        """Probe some remaining voters, if it is time to. Those that lack the decision then ask for it."""
+        context = self._context
+        if self._successor is not None and now >= self.probe_at:
+            self.probe_at = now + context.settings.probe_timeout / 2
+            voters = [member for member in self._successor.members if member.votes]
+            for voter in context.rng.sample(voters, min(len(voters), FANOUT)):
+                context.probe(voter)
+
+    def on_heard(self, version: int, peer: Endpoint | None = None) -> bool:
+        """Record that a peer has this version, and return whether the wait is over."""
         if self._agreed_at is None or version < self._agreed_at:
+            return False
+        if version == self._agreed_at and self._successor is not None and peer not in self._successor:
             return False
         self.due = inf
         return True

@@ -83,6 +83,8 @@ class Membership:
         self.epoch = epoch
         self.leave = leave
         self.timer = timer
+        self.informant: Endpoint | None = None
+        """The peer from which this member has last adopted a decision."""
         self.announce_leave_at = inf
         """When to ask for this member's removal again."""
         self.update: UpdateProcedure | None = None
@@ -107,8 +109,8 @@ class Membership:
             due = self.forcing.due
         if self.seat is not None and self.seat.due < due:
             due = self.seat.due
-        if self.leave is not None and self.leave.due < due:
-            due = self.leave.due
+        if self.leave is not None:
+            due = min(due, self.leave.due, self.leave.probe_at)
         if self.timer is not None and self.timer.due < due:
             due = self.timer.due
         if self.update is not None and self.update.due < due:
@@ -156,6 +158,8 @@ class Membership:
             self.ask_update(now)
         if now >= self.announce_leave_at:
             self.announce_leave(now)
+        if self.leave is not None:
+            self.leave.wake(self.epoch, now)
         if self.seat is not None and now >= self.seat.due and self.seat.wake(mine, now):
             self._report_own(Status.UP, self.seat.member, now)
         if now >= self.leasing.due:
@@ -202,7 +206,10 @@ class Membership:
             neighbours = audience.announced(gossip.neighbours, self._context.me)
             for neighbour in self.epoch.agreement.led or neighbours:
                 self._context.outbox.send(neighbour, short if neighbour in informed else whole)
-        for endpoint in audience.notified(mine, cut, self._context.me):
+        me = self._context.me
+        for endpoint in dict.fromkeys(
+            (*audience.notified(mine, cut, me), *audience.handing_over(mine, cut, me))
+        ):
             self._context.outbox.send(endpoint, whole)
 
     def follow(self, steps: Sequence[Step], now: float) -> None:
@@ -370,6 +377,8 @@ class Membership:
             self.catch_up(decided.sender, now)
         elif cut.digest != decided.digest or not self.epoch.agreement.adopt(cut):
             self._context.outbox.reject("contradicting_decision", decided.sender)
+        else:
+            self.informant = decided.sender
 
     def on_leaving(self, leaving: Leaving, token: Hashable | None, now: float) -> None:
         """Report a member that leaves. A joiner that has given up sends the same message."""

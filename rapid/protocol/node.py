@@ -296,15 +296,18 @@ class Node:
                 context.lease.forget_former(now)
         settle(self._parts, now)
 
-    def leave(self, now: float) -> None:
+    def leave(self, now: float, timeout: float = inf, limit: float = inf) -> None:
         """Ask the cluster to agree on the removal of this member; :class:`Left` has the outcome.
 
-        A joiner that may still be admitted waits for that first.
+        A joiner that may still be admitted waits for that first. ``timeout`` shortens the wait, and ``limit``
+        the longer one of a voter that is needed. Both are seconds, and also apply to a leave that has begun.
         """
         self._advance(now)
         if not isinstance(self._parts.state, Closed) and not self.is_leaving:
             leave(self._parts, now)
             settle(self._parts, now)
+        if (procedure := self._parts.state.leave) is not None:
+            procedure.shorten(now, timeout, limit)
 
     def update_refusal(self, votes: bool | None = None) -> str | None:
         """Return the reason why :meth:`update` is not possible now, or None."""

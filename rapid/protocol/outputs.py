@@ -81,6 +81,14 @@ class Left:
 
 
 @dataclass(slots=True)
+class LeaveDelayed:
+    """This voter stays for up to ``seconds`` beyond the timeout of its leave: its vote may be needed."""
+
+    silent: tuple[Endpoint, ...]
+    seconds: float
+
+
+@dataclass(slots=True)
 class JoinFailed:
     """This process could not join within the timeout, or every seed refused it. The node is closed.
 
@@ -143,6 +151,7 @@ Event = (
     | LeaseRenewed
     | Evicted
     | Left
+    | LeaveDelayed
     | JoinFailed
     | JoinDelayed
     | MergeFailed

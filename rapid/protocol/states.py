@@ -102,7 +102,7 @@ class Departing:
 
     @property
     def due(self) -> float:
-        return self.leave.due
+        return min(self.leave.due, self.leave.probe_at)
 
 
 class Closed:

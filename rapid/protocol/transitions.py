@@ -228,7 +228,7 @@ def settle(parts: Parts, now: float) -> None:
         ] += 1
         install(parts, state, successor, cut, now)
         if rank == NO_RANK:  # it was learned from a member, which knows it
-            on_version_seen(parts, successor.version, now)
+            on_version_seen(parts, state.informant, successor.version, now)
         if parts.state is state:
             adopt_missed(parts, state)
     parts.applier.cancel()  # a snapshot may have overtaken it
@@ -260,6 +260,7 @@ def adopt_missed(parts: Parts, state: Membership) -> None:
         parts.catch_up.missed = None
     elif state.epoch.agreement.adopt(missed.cuts[at]):
         parts.context.stats["cuts_caught_up"] += 1
+        state.informant = missed.sender
     else:
         parts.catch_up.missed = None
         parts.context.outbox.reject("contradicting_cut", missed.sender)
@@ -433,6 +434,8 @@ def on_removed(parts: Parts, state: Membership, without_me: Configuration, now: 
         context.has_left |= not is_needed
         stop(parts, now)
         state.leave.on_decided(without_me, now, is_needed=is_needed and not context.has_left)
+        if state.epoch.votes and without_me.size:
+            state.leave.hand_over(without_me, now)
         parts.state = Departing(state.leave, None if context.has_left else state.epoch)
         return
     if state.has_arrived:
@@ -525,7 +528,7 @@ def close(parts: Parts, event: Event, now: float) -> None:
     parts.context.outbox.notify(event)
 
 
-def on_version_seen(parts: Parts, version: int, now: float) -> None:
+def on_version_seen(parts: Parts, peer: Endpoint | None, version: int, now: float) -> None:
     """Record that another member is at this version, which may end a departure."""
-    if isinstance(parts.state, Departing) and parts.state.leave.on_heard(version):
+    if isinstance(parts.state, Departing) and parts.state.leave.on_heard(version, peer):
         close(parts, Left(agreed=True), now)

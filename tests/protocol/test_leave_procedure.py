@@ -6,6 +6,8 @@ from dataclasses import replace
 from math import inf
 from random import Random
 
+import pytest
+
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint
@@ -28,7 +30,7 @@ class Leaver:
     """A member that leaves at 100 s, and what it sends."""
 
     def __init__(self, timeout: float | None = None) -> None:
-        context = new_context(ME.endpoint, LAN, Random(1), {})
+        self.context = context = new_context(ME.endpoint, LAN, Random(1), {})
         self.outbox = context.outbox
         self.departure = LeaveProcedure(context, 100.0, timeout)
 
@@ -94,3 +96,34 @@ def test_a_member_at_a_version_without_the_leaver_knows_of_the_decision() -> Non
     assert leaver.departure.on_heard(8)
     assert leaver.departure.due == inf
     assert leaver.departure.on_heard(9)
+
+
+def test_a_voter_probes_the_remaining_voters_until_one_of_them_knows_the_decision() -> None:
+    leaver = Leaver()
+    departure = leaver.departure
+    departure.on_decided(WITHOUT_ME, 101.0)
+    assert departure.probe_at == inf
+    departure.hand_over(WITHOUT_ME, 101.0)
+    departure.remind(101.0)
+    assert not leaver.asked()
+    departure.remind(now := 101.0 + LAN.gossip_interval)
+    assert leaver.asked() == set(WITHOUT_ME.voters)
+    assert departure.probe_at == now + LAN.probe_timeout / 2
+    other_leaver = named(9).endpoint
+    assert not departure.on_heard(8, other_leaver)
+    assert departure.on_heard(9, other_leaver)
+    assert departure.on_heard(8, named(1).endpoint)
+
+
+@pytest.mark.parametrize(
+    ("lease_until", "limit", "due", "probe_at"),
+    [(-inf, inf, 102, 101.1), (102, inf, 103, 102.1), (102, 2.5, 102.5, 104.1), (120, inf, 102, 101.1)],
+)
+def test_the_wait_for_the_lease_leaves_time_for_the_request_within_the_limit(
+    lease_until, limit, due, probe_at
+):
+    leaver = Leaver()
+    leaver.context.lease.until = lease_until
+    leaver.departure.shorten(100.0, 2.0, limit)
+    leaver.departure.shorten(100.0, inf, inf)
+    assert (leaver.departure.due, leaver.departure.probe_at) == pytest.approx((due, probe_at))

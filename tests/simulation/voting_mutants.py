@@ -109,3 +109,14 @@ def one_witness_is_enough(plant: pytest.MonkeyPatch) -> None:
         return reports.unreached_by > 0
 
     plant.setattr(CutDetector, "_is_unreachable", is_unreachable)
+
+
+def needed_voter_gives_up(plant: pytest.MonkeyPatch) -> None:
+    """A leaver ends at its timeout, although the others need its vote."""
+    plant.setattr("rapid.protocol.leave_procedure.LONGEST_STAY", 1)
+    plant.setattr("rapid.protocol.vote_check.VoteCheck.is_spare", lambda *_: True)
+
+
+def heir_is_not_asked(plant: pytest.MonkeyPatch) -> None:
+    """The last vote goes to a member that has not been heard from."""
+    plant.setattr("rapid.protocol.epoch.departures.list_heirs", lambda *_: [])

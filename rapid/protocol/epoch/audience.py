@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 
 import xxhash
 
+from rapid.overlay.amendments import list_heirs
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_2, Endpoint
@@ -75,6 +76,14 @@ def notified(configuration: Configuration, cut: Cut, me: Endpoint) -> list[Endpo
         and (leaves or not member.votes)
         and (number % len(voters) == mine or (leaves and number % len(voters) == second))
     ]
+
+
+def handing_over(configuration: Configuration, cut: Cut, me: Endpoint) -> Sequence[Endpoint]:
+    """Return the other side of a cut that replaces all voters: each notifies the heirs, which confirm it."""
+    heirs = list_heirs(configuration, cut)
+    if me in heirs:
+        return configuration.voters
+    return heirs if configuration.votes(me) else ()
 
 
 def asked(configuration: Configuration, endpoint: Endpoint, attempt: int = 0) -> Iterable[Endpoint]:

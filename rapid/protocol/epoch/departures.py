@@ -7,14 +7,15 @@ from math import inf
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.detection.backoff import backoff
-from rapid.overlay.amendments import has_departing_voter
+from rapid.overlay.amendments import has_departing_voter, list_heirs
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.cut import Cut
+from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint
 from rapid.settings import Settings
 
-FEW_STAYING = 6
-"""With more staying voters, four would have to be dead unnoticed, so nobody waits for them."""
+FEW_STAYING = 20
+"""With more staying voters, eleven would have to be dead. Some of them would observe the leavers, whose
+reports then stay below the high watermark until the failures are known."""
 
 
 class Departures:
@@ -22,6 +23,9 @@ class Departures:
 
     The departing voters help to agree on the cut, so the decision does not prove that. A staying voter that
     has failed is reported meanwhile, and the same cut removes it. ``due`` is the next time to :meth:`wake`.
+
+    If no voter stays, the cut waits for the *heir* that it promotes. ``silent_heirs`` have missed a probe, so
+    the next cut should choose another one.
     """
 
     def __init__(self, configuration: Configuration, me: Endpoint, settings: Settings) -> None:
@@ -29,28 +33,52 @@ class Departures:
         self._me = me
         self._settings = settings
         self._heard: set[Endpoint] | None = None
-        """The voters that were heard from since the first request; None before it."""
+        """The voters that were heard from since the last request; None before the first."""
+        self._departing: set[Endpoint | None] = {None}
         self._awaited: list[Endpoint] = []
+        self._heirs: Sequence[Endpoint] = ()
+        self.silent_heirs: set[Endpoint] = set()
+        self._removed: Sequence[Removal] = ()
+        self._heard_since = inf
         self._repeats = 0
         self.due = inf
 
-    def on_requested(self) -> None:
-        """Record that a member has asked to leave or to be updated."""
-        if self._heard is None:
-            self._heard = {self._me}
+    def on_requested(self, departing: Endpoint | None = None) -> None:
+        """Record a request to leave or to be updated. Answers from before a voter's request prove nothing."""
+        if self._heard is None or departing not in self._departing:
+            self._departing.add(departing)
+            self._heard, self._heard_since, self._repeats, self.due = {self._me}, inf, 0, inf
 
     def on_heard(self, peer: Endpoint) -> bool:
         """Record a message from a member, and return whether a cut waits for it."""
         if self._heard is not None:
             self._heard.add(peer)
-        return peer in self._awaited
+        is_awaited = peer in self._awaited or peer in self.silent_heirs
+        self.silent_heirs.discard(peer)
+        return is_awaited
 
     def permit(self, cut: Cut | None, now: float) -> bool:
         """Return whether to propose this cut now. None ends the wait."""
+        if self._heard is not None:
+            self._heard_since = min(self._heard_since, now)
+        if cut is not None:
+            self._follow(cut, now)
         self._awaited = [] if cut is None else self._find_awaited(cut)
-        # mostly their own reports of the departure are on their way, and no probe is needed
-        self.due = min(self.due, now + self._settings.gossip_interval) if self._awaited else inf
+        # among few voters, most observe the leaver: their reports are on the way, and no probe is needed
+        wait = self._settings.gossip_interval if 2 * len(self._awaited) <= self._settings.k else 0.0
+        if not self._awaited:
+            self.due = inf
+        elif self.due == inf:
+            self.due = now + wait
         return not self._awaited
+
+    def pass_over_heirs(self, now: float) -> bool:
+        """Add the heirs that have missed a probe to ``silent_heirs``, and return whether any is new."""
+        if now < self.due or not self._repeats:
+            return False
+        silent = set(self._heirs).intersection(self._awaited) - self.silent_heirs
+        self.silent_heirs |= silent
+        return bool(silent)
 
     def wake(self, now: float) -> Sequence[Endpoint]:
         """Return the voters to probe now."""
@@ -62,6 +90,15 @@ class Departures:
         self._repeats += 1
         return self._awaited
 
+    def _follow(self, cut: Cut, now: float) -> None:
+        """Ask anew if the cut has changed. A voter that answered before a long wait may have failed since."""
+        if cut.removed != self._removed and now > self._heard_since + self._settings.probe_timeout / 2:
+            self._heard, self._heard_since, self._repeats, self.due = {self._me}, now, 0, now
+        heirs = list_heirs(self._configuration, cut)
+        if heirs != self._heirs and heirs:  # a non-voter sends no report that could spare the probe
+            self._repeats, self.due = 0, now
+        self._removed, self._heirs = cut.removed, heirs
+
     def _find_awaited(self, cut: Cut) -> list[Endpoint]:
         mine = self._configuration
         if not has_departing_voter(mine, cut):
@@ -70,8 +107,9 @@ class Departures:
         gone.update(member.endpoint for member in cut.updated if not member.votes)
         if mine.voter_count - mine.count_voters(gone) > FEW_STAYING:
             return []
-        staying = [voter for voter in mine.voters if voter not in gone]
-        new = sum(one.votes and not mine.votes(one.endpoint) for one in (*cut.joined, *cut.updated))
-        silent = [voter for voter in staying if voter not in (self._heard or (self._me,))]
-        voters = len(staying) + new
+        staying = [voter for voter in (*mine.voters, *self._heirs) if voter in mine and voter not in gone]
+        # a durable voter that this cut removes as failed still counts towards the size of the quorum
+        seats = [seat.endpoint for seat in mine.seats_after(cut)]
+        silent = [voter for voter in (*staying, *seats) if voter not in (self._heard or (self._me,))]
+        voters = mine.voting_members_after(cut) + len(seats)
         return silent if voters - len(silent) < classic_quorum(max(1, voters)) else []

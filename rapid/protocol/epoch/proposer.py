@@ -106,7 +106,11 @@ class Proposer:
     def on_alert(self, alert: Alert, now: float) -> None:
         """Handle an alert that the detector has just recorded."""
         if alert.status in (Status.LEAVING, Status.UPDATED):
-            self.departures.on_requested()
+            subject = alert.subject.endpoint
+            loses_vote = alert.status is Status.LEAVING or not alert.subject.votes
+            self.departures.on_requested(
+                subject if loses_vote and self._configuration.votes(subject) else None
+            )
         self.pre_vote.on_alert(alert, now)
         self._restart_routine_timeout(now)
 
@@ -122,8 +126,8 @@ class Proposer:
         self._restart_routine_timeout(now)
 
     def end_delay(self, now: float) -> bool:
-        """End the delay of the proposal, if it is time to."""
-        return self._delay.fires(now)
+        """End the delay of the proposal, or the wait for a silent heir, if it is time to."""
+        return self._delay.fires(now) | self.departures.pass_over_heirs(now)
 
     def hurry(self, now: float) -> bool:
         """Let the updates and writes pass the unstable subjects, if it is time to."""
@@ -159,6 +163,7 @@ class Proposer:
         inferred = detector.implicit
         if self._routine_timeout.is_running and any(cut.is_routine for cut in proposals.values()):
             detector.hurry()  # another voter has stopped waiting
+        detector.pass_over(self.departures.silent_heirs)
         cut = detector.propose_step()
         if cut is None and now >= self._crowded_after and detector.is_crowded:
             cut = Cut.of()

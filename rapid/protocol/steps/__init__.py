@@ -24,7 +24,7 @@ STEPS: dict[type[Any], Steps] = {
     Joining: Steps(common.HANDLERS | joiner.HANDLERS, joiner.wake),
     Rejoining: Steps(common.HANDLERS | joiner.HANDLERS | joiner.EVICTED_HANDLERS, joiner.wake_evicted),
     Membership: Steps(common.HANDLERS | member.HANDLERS, member.wake),
-    Departing: Steps(common.HANDLERS | departing.HANDLERS, common.wake_timeouts),
+    Departing: Steps(common.HANDLERS | departing.HANDLERS, departing.wake),
     Closed: Steps(common.HANDLERS),
 }
 """A state ignores the kinds of messages that it has no handler for."""

@@ -81,6 +81,8 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
     parts.join_handler.on_answered(ack.sender, ack.node_id, now)
     parts.context.absence.on_ack(ack, state.configuration)
     parts.context.gathering.on_ack(ack)
+    if state.leave is not None:
+        state.leave.check.on_ack(state.configuration, ack, now)
     if state.forcing is not None:
         state.forcing.on_heard(ack)
     if state.seat is not None and state.seat.check is not None:
@@ -200,7 +202,7 @@ def on_snapshot(parts: Parts, state: Membership, snapshot: Snapshot, token: Toke
     elif theirs.cluster_id == mine.cluster_id and theirs.version > mine.version:
         parts.context.stats["snapshots_installed"] += 1
         install(parts, state, theirs, None, now)
-        on_version_seen(parts, theirs.version, now)
+        on_version_seen(parts, snapshot.sender, theirs.version, now)
 
 
 def on_cuts(parts: Parts, state: Membership, message: Cuts, token: Token, now: float) -> None:

@@ -21,6 +21,7 @@ from rapid.simulation.random_worlds.one_faulty import ONE_FAULTY, ONE_FAULTY_EXT
 from rapid.simulation.random_worlds.outcome import Outcome
 from rapid.simulation.random_worlds.overloaded import OVERLOADED, Overloaded
 from rapid.simulation.random_worlds.owning import OWNING, Owning
+from rapid.simulation.random_worlds.planned_stops import PLANNED_STOPS, PlannedStops
 from rapid.simulation.random_worlds.power_loss import CHANGES, POWER_LOSS, PowerLoss
 from rapid.simulation.random_worlds.random_faults import FAULTS, PATHS, RandomFaults, Reduced
 from rapid.simulation.random_worlds.recycled import RECYCLED, Recycled
@@ -61,6 +62,8 @@ KIND_BY_REMAINDER: dict[int, type[RandomWorld]] = {
     38: WritingForcing,
     26: Crowds,
     23: Overloaded,
+    15: PlannedStops,
+    30: PlannedStops,
 }
 """The kind of world by the seed modulo 40. All other seeds give :class:`RandomFaults`."""
 ALL_FAULTS = (
@@ -86,6 +89,7 @@ ALL_FAULTS = (
     *CROWDS,
     *OVERLOADED,
     *DEAD_MEMBER,
+    *PLANNED_STOPS,
 )
 """The names of all faults in all kinds of worlds."""
 

@@ -13,7 +13,7 @@ from tests.protocol.fakes import named
 from tests.protocol.situations import HERE
 
 LAN = Settings.lan()
-WORKER = 20
+WORKER = 25
 LEAVES = Removal(named(1).endpoint, named(1).node_id, left=True)
 LEAVE = Cut.of([LEAVES])
 
@@ -27,7 +27,9 @@ def voter_of(voters):
 
 
 @pytest.mark.parametrize("cut", [LEAVE, Cut.of(updated=[replace(named(1), votes=False)])])
-@pytest.mark.parametrize(("voters", "needed"), [(2, 0), (3, 1), (4, 1), (5, 2), (FEW_STAYING + 1, 3)])
+@pytest.mark.parametrize(
+    ("voters", "needed"), [(2, 0), (3, 1), (4, 1), (5, 2), (7, 3), (FEW_STAYING + 1, 10)]
+)
 def test_a_departure_waits_for_a_majority_of_the_staying_voters(cut, voters, needed):
     departures = voter_of(voters)
     for number in range(2, 2 + needed):
@@ -90,3 +92,50 @@ def test_the_only_voter_leaves_at_once_and_a_voter_waits_for_its_only_successor(
     assert not departures.permit(mine, 1.0)
     departures.on_heard(named(1).endpoint)
     assert departures.permit(mine, 1.0)
+
+
+def test_many_silent_voters_are_probed_at_once():
+    for voters, wait in ((7, LAN.gossip_interval), (8, 0.0)):
+        departures = voter_of(voters)
+        departures.permit(LEAVE, 1.0)
+        assert departures.due == 1.0 + wait
+
+
+def test_the_request_of_another_voter_needs_new_answers():
+    departures = voter_of(3)
+    for is_repeated in (False, True):
+        departures.on_heard(named(2).endpoint)
+        departures.on_requested(named(1).endpoint)
+        assert departures.permit(LEAVE, 1.0) is is_repeated
+
+
+@pytest.mark.parametrize(("waited", "is_stale"), [(LAN.probe_timeout / 2, False), (0.31, True)])
+def test_answers_expire_when_the_cut_changes_after_a_long_wait(waited, is_stale):
+    departures, now = voter_of(5), 1.0 + waited
+    departures.on_heard(named(2).endpoint)
+    assert not departures.permit(LEAVE, 1.0)
+    departures.wake(departures.due)
+    cut = Cut.of([LEAVES, Removal(named(4).endpoint, named(4).node_id, left=False)])
+    assert departures.permit(cut, now) is not is_stale
+    if is_stale:
+        assert len(departures.wake(now)) == 2
+        assert departures.due == now + LAN.probe_timeout / 2
+        departures.on_heard(named(2).endpoint)
+    assert departures.permit(cut, 9.0)
+
+
+def test_an_heir_is_probed_at_once_and_passed_over_until_it_answers():
+    departures, heir = voter_of(1), named(WORKER).endpoint
+    cut = Cut.of([Removal(named(0).endpoint, named(0).node_id, left=True)], updated=[named(WORKER)])
+    assert not departures.permit(cut, 1.0)
+    assert not departures.pass_over_heirs(1.0)
+    assert departures.wake(1.0) == [heir]
+    assert not departures.permit(cut, 1.1)
+    assert not departures.pass_over_heirs(1.1)
+    assert departures.pass_over_heirs(1.0 + LAN.probe_timeout / 2)
+    assert not departures.pass_over_heirs(2.0)
+    assert departures.silent_heirs == {heir}
+    departures.permit(None, 2.0)
+    assert departures.on_heard(heir)
+    assert not departures.silent_heirs
+    assert departures.permit(cut, 2.0)

@@ -21,6 +21,7 @@ from rapid.simulation.random_worlds.mistaken import Mistaken
 from rapid.simulation.random_worlds.one_faulty import OldFaults, OneFaulty
 from rapid.simulation.random_worlds.overloaded import Overloaded
 from rapid.simulation.random_worlds.owning import Owning
+from rapid.simulation.random_worlds.planned_stops import PlannedStops
 from rapid.simulation.random_worlds.power_loss import PowerLoss
 from rapid.simulation.random_worlds.random_faults import RandomFaults, Reduced
 from rapid.simulation.random_worlds.recycled import Recycled
@@ -57,6 +58,7 @@ KINDS = [
     Crowds,
     Overloaded,
     DeadMember,
+    PlannedStops,
 ]
 BUDGET = 20
 """Worlds of a kind in which a planted bug must show."""
@@ -104,6 +106,7 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (Intruder, 79),
     (DeadMember, 0),
     (DeadMember, 1),
+    (PlannedStops, 0),
 ]
 PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
     (mutants.single_observer_removes, OneFaulty, "stability: .* although it is healthy", 0),
@@ -130,6 +133,8 @@ PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
     (voting.late_update_requests_count, Voting, "I8", 148),
     (voting.cut_may_leave_no_voter, Voting, "I7.* nobody votes", 4),
     (voting.failures_of_the_fleet_reset_the_epoch, Voting, "liveness", 46),
+    (voting.needed_voter_gives_up, PlannedStops, "planned stop: .* no quorum", 10),
+    (voting.heir_is_not_asked, PlannedStops, "planned stop: .* no quorum", 99),
     (mutants.quorum_restored_is_not_reported, RandomFaults, "not notified that the quorum is restored", 2),
 ]
 """With a world that shows it at present: others are looked at only if that fails to."""
@@ -138,7 +143,7 @@ PLANTED: list[tuple[Mutant, type[RandomWorld], str, int]] = [
 def test_every_kind_has_seeds_and_most_seeds_are_of_the_kind_that_suffers_everything() -> None:
     kinds = Counter(kind_of(seed) for seed in range(400))
     assert set(kinds) == {*KINDS, RandomFaults}
-    assert kinds[RandomFaults] == 90
+    assert kinds[RandomFaults] == 70
     assert kinds[RandomFaults] >= 3 * max(count for kind, count in kinds.items() if kind is not RandomFaults)
     assert all(0 <= turn < 40 for turn in KIND_BY_REMAINDER)
 

@@ -1,0 +1,74 @@
+"""Finds out whether the cluster needs the vote of a member whose leave is overdue."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from math import inf
+
+from rapid.consensus.quorum import classic_quorum
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import Endpoint, Member
+from rapid.protocol.context import Context
+from rapid.protocol.epoch.audience import gossip_neighbours
+from rapid.protocol.messages import ProbeAck
+
+FEW = 0.125
+"""The fraction of many voters that may give up their leaves together."""
+
+
+class VoteCheck:
+    """Probes the other voters. Beyond a full mesh, this voter's neighbours are a sample of them."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._answered_at: dict[Endpoint, float] = {}
+        self._asked_since: dict[Endpoint, float] = {}
+
+    def probe(self, mine: Configuration, now: float) -> None:
+        self._asked_since = {voter: self._asked_since.get(voter, now) for voter in self._list_asked(mine)}
+        for endpoint in self._asked_since:
+            voter = mine.participant(endpoint)
+            assert voter is not None, "voters are members or seats"
+            self._context.probe(voter)
+
+    def on_ack(self, mine: Configuration, ack: ProbeAck, now: float) -> None:
+        if (
+            ack.size
+            and ack.cluster_id == mine.cluster_id
+            and mine.takes_part(Member(ack.sender, ack.node_id))
+        ):
+            self._answered_at[ack.sender] = now
+
+    def list_silent(self, mine: Configuration, since: float) -> list[Endpoint]:
+        """Return the probed voters that have not answered since that time."""
+        return [voter for voter in self._list_asked(mine) if self._answered_at.get(voter, -inf) < since]
+
+    def can_agree(self, mine: Configuration, now: float) -> bool:
+        """Return whether this voter and those that have answered lately may be a majority."""
+        settings = self._context.settings
+        unheard = self.list_silent(mine, now - settings.leave_timeout)
+        # a new view may bring other voters to probe, which need their time to answer
+        silent = sum(self._asked_since.get(voter, now) <= now - settings.probe_timeout for voter in unheard)
+        if self._is_sample(mine):
+            return silent < len(self._list_asked(mine))
+        return mine.voter_count - silent >= classic_quorum(mine.voter_count)
+
+    def is_spare(self, mine: Configuration, leaving: Collection[Endpoint], since: float) -> bool:
+        """Return whether the quorum is far from needing this vote. In a full mesh it never is.
+
+        A voter must be reported as ``leaving`` itself. Otherwise it may not know of the other leavers either.
+        """
+        if not self._is_sample(mine) or self._context.me not in leaving:
+            return False
+        return (
+            len(self.list_silent(mine, since)) <= 1 and mine.count_voters(leaving) <= FEW * mine.voter_count
+        )
+
+    def _list_asked(self, mine: Configuration) -> list[Endpoint]:
+        me = self._context.me
+        voters, _ = gossip_neighbours(mine, me, self._context.settings.full_mesh_limit)
+        observers = mine.observers(me) if mine.all_vote and me in mine else ()
+        return [voter for voter in dict.fromkeys((*voters, *observers)) if voter != me]
+
+    def _is_sample(self, mine: Configuration) -> bool:
+        return len(self._list_asked(mine)) < mine.voter_count - 1
