@@ -131,7 +131,8 @@ class locks:  # noqa: N801 - it reads like a function: async with rapid.locks(..
         if cleanup_timeout is not None:
             cleanup_timeout = require_finite_seconds("cleanup_timeout", cleanup_timeout)
         loop, changed, body = asyncio.get_running_loop(), Wakeup(), None
-        intercept_steps(loop)  # now, so that the loop has been tried when the grant arrives
+        # now, so that the loop has been tried when the grant arrives
+        intercept_steps(loop, self._service.services)
         if (mailbox := self._mailbox) is None or mailbox.loop is not loop:
             mailbox = self._mailbox = Mailbox(loop)
 

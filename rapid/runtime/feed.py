@@ -13,7 +13,7 @@ from functools import partial
 from math import inf
 from typing import Self, TypeVar
 
-from rapid.concurrency.futures import uncancellable_future
+from rapid.concurrency.futures import resolve, uncancellable_future
 from rapid.concurrency.originals import RLock
 from rapid.errors import StateError
 from rapid.log import log
@@ -97,6 +97,7 @@ class Feed:
         self._readers: weakref.WeakKeyDictionary[Reader, None] = weakref.WeakKeyDictionary()
         self._followers: weakref.WeakKeyDictionary[Reader, None] = weakref.WeakKeyDictionary()
         self._priority: weakref.WeakSet[Reader] = weakref.WeakSet()
+        self.ended: Future[None] = uncancellable_future()
         self._priority_closed: Future[None] | None = None
         # strong references to readers that are being awaited: an event loop has only weak ones to its tasks
         self.awaited: set[Reader] = set()
@@ -198,6 +199,7 @@ class Feed:
             self.paused = False
             self.error = error
             self.wake()
+            resolve(self.ended, None)
 
     def close_priority(self) -> Future[None]:
         """End the readers with priority, before the member leaves. The future is done when all are closed."""

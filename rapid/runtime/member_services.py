@@ -130,6 +130,9 @@ class MemberServices:
     def before_leave(self, farewell: Callable[[], Coroutine[object, object, None]]) -> None:
         self._started_run.farewells.add(farewell)
 
+    def after_close(self, function: Callable[[], object]) -> None:
+        self._feed.ended.add_done_callback(lambda _: function())
+
     def shared(self, factory: Callable[[Services], Shared]) -> Shared:
         with self._sharing:
             if factory not in self._shared:

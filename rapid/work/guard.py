@@ -70,7 +70,8 @@ class Guard:
         self._owner = owner
         self._cancel_tasks = cancel_tasks
         self._loop = asyncio.get_running_loop()
-        steps.intercept_steps(self._loop)
+        self._gate = steps.intercept_steps(self._loop)
+        self._gate.guards.add(self)
         self._work: dict[Task, Watch] = {}
         self._others: dict[Task, Watch] = {}
         self._waits: dict[Task, asyncio.Future[None]] = {}
@@ -78,6 +79,12 @@ class Guard:
     @property
     def allows_eager_start(self) -> bool:
         return self.is_gone or (not (self.is_over or self._is_ending) and self._lease.valid)
+
+    @property
+    def may_cancel(self) -> bool:
+        if not self.is_closed or (self._cancel_tasks and not self.is_gone):
+            return True
+        return self._leftovers is not None and self._leftovers.is_cancelling
 
     @property
     def has_tasks(self) -> bool:
@@ -158,6 +165,7 @@ class Guard:
         strays, self._work, self._others = self._others, {}, {}
         if self._loop.is_closed():
             return
+        self._gate.on_guard_closed()
         for task in tuple(self._waits):
             self._end_wait(task)
         for task, watch in strays.items():

@@ -29,6 +29,10 @@ class Leftovers:
     def __contains__(self, task: Task) -> bool:
         return task in self._ending or task in self._free
 
+    @property
+    def is_cancelling(self) -> bool:
+        return bool(self._ending)
+
     def let_go(self, task: Task) -> None:
         """Leave a task alone, with all that it starts."""
         self._free.add(task)

@@ -19,9 +19,11 @@ from functools import cache, partial
 from logging import WARNING
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Protocol, TypeVar, cast
+from weakref import WeakSet, finalize, ref
 
 from rapid.errors import LeaseLost, StateError
 from rapid.log import log
+from rapid.runtime.services import Services
 from rapid.work import greenlets
 
 Result = TypeVar("Result")
@@ -63,6 +65,10 @@ class StepGuard(Protocol):
     @property
     def allows_eager_start(self) -> bool: ...
 
+    @property
+    def may_cancel(self) -> bool:
+        """Whether it may still have to cancel a task."""
+
 
 guards: ContextVar[tuple[StepGuard, ...]] = ContextVar("rapid.guards", default=())
 """The guards of the present task, the outermost first."""
@@ -97,8 +103,8 @@ def start_task(
     return _create_lazily(loop, loop.create_task, coroutine, context=context)
 
 
-def intercept_steps(loop: asyncio.AbstractEventLoop) -> None:
-    """Have the steps on a loop pass their guards from now on.
+def intercept_steps(loop: asyncio.AbstractEventLoop, member: Services | None = None) -> _Gate:
+    """Have the steps on a loop pass their guards, at least until the member has closed.
 
     Raises:
         StateError: This interpreter or loop was found to run tasks differently, so no guard would work.
@@ -108,26 +114,62 @@ def intercept_steps(loop: asyncio.AbstractEventLoop) -> None:
     else:
         if (gate := vars(loop).get("_rapid_gate")) is None:
             gate = vars(loop)["_rapid_gate"] = _Gate(loop)
-        problem = gate.problem
-    if problem:
-        raise StateError(
-            f"exclusive work cannot be guarded on {type(loop).__name__} of Python {sys.version.split()[0]}: "
-            f"{problem}; use CPython with asyncio's event loop or uvloop"
-        )
+        if member is not None:
+            gate.keep_for(member)
+        if not (problem := gate.problem):
+            return cast("_Gate", gate)
+    raise StateError(
+        f"exclusive work cannot be guarded on {type(loop).__name__} of Python {sys.version.split()[0]}: "
+        f"{problem}; use CPython with asyncio's event loop or uvloop"
+    )
 
 
 class _Gate:
-    """Replaces the methods with which one loop schedules callbacks and creates tasks."""
+    """Replaces the methods with which one loop schedules callbacks and creates tasks.
+
+    It restores them when its members have closed, and no guard may have to cancel a task.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._call_soon, self._create_task = loop.call_soon, loop.create_task
-        vars(loop).update(call_soon=self.call_soon, create_task=self.create_task)
-        vars(loop).update(call_at=_mark_timers(loop.call_at), call_later=_mark_timers(loop.call_later))
+        self._patches = {
+            "call_soon": self.call_soon,
+            "create_task": self.create_task,
+            "call_at": _mark_timers(loop.call_at),
+            "call_later": _mark_timers(loop.call_later),
+        }
+        self._replaced = {name: vars(loop)[name] for name in self._patches if name in vars(loop)}
+        vars(loop).update(self._patches)
+        self._members: set[Services] = set()
+        self._is_retired = False
+        self.guards: WeakSet[StepGuard] = WeakSet()
         self.problem = ""
         probe, context = _Probe(), copy_context()
         context.run(guards.set, (cast("StepGuard", probe),))
         self._probing = start_task(loop, self._check(probe), context)
+
+    def keep_for(self, member: Services) -> None:
+        if member not in self._members:
+            self._members.add(member)
+            member.after_close(partial(_review_soon, ref(self)))
+
+    def on_guard_closed(self) -> None:
+        if self._is_retired:
+            _review_soon(ref(self))
+
+    def review(self) -> None:
+        """Restore the loop's methods, unless they are needed, or another library has wrapped them since."""
+        self._members = {member for member in self._members if not member.closed}
+        self._is_retired, own = not self._members, vars(self._loop)
+        if self._members or any(own.get(name) is not patch for name, patch in self._patches.items()):
+            return
+        if (guard := next((one for one in self.guards if one.may_cancel), None)) is not None:
+            finalize(guard, _review_soon, ref(self)).atexit = False  # then no context has it any more
+            return
+        for name in (*self._patches, "_rapid_gate"):
+            del own[name]
+        own.update(self._replaced)
 
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> Any:
         if context is not None and (found := context.get(guards)) and (found[1:] or not found[0].is_gone):
@@ -180,6 +222,12 @@ class _Gate:
             self.problem = "a task does not call cancel() on the future that it awaits"
         elif not _finds_clean_up():
             self.problem = "a coroutine does not show which exception it handles"
+
+
+def _review_soon(find: Callable[[], _Gate | None]) -> None:
+    if (gate := find()) is not None:
+        with suppress(RuntimeError):  # the loop is closed
+            gate._loop.call_soon_threadsafe(gate.review, context=Context())
 
 
 def _mark_timers(schedule: Callable[..., Any]) -> Callable[..., Any]:

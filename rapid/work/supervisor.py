@@ -100,7 +100,8 @@ class Supervisor(Generic[Key]):
         """Announce the offer and begin to follow the views."""
         state, client, assignment = self.state, self._client, self._assignment
         if self.offer is not None:
-            intercept_steps(state.loop)  # now, so that the loop has been tried when the work begins
+            # now, so that the loop has been tried when the work begins
+            intercept_steps(state.loop, state.services)
         handlers = Handlers(state, self._reporter, self._terms, self._last_ending)
         self._served = [self._transfers.serve(), handlers.serve()]
         self._changes: Changes | PlacedChanges[Key] = state.services.changes(first=True)

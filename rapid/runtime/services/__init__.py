@@ -150,6 +150,9 @@ class Services(Protocol):
         The farewells of all features run at once, and the leave waits half a second for them at most.
         """
 
+    def after_close(self, function: Callable[[], object]) -> None:
+        """Call a function, which must not block, on any thread once the member is closed."""
+
     def shared(self, factory: Callable[[Services], Shared]) -> Shared:
         """Return this member's one ``factory(services)``, which is created at the first use."""
 
