@@ -20,7 +20,7 @@ import sys
 from functools import cache
 
 from rapid.concurrency.originals import monotonic, sleep
-from rapid.concurrency.threads import start_thread
+from rapid.concurrency.threads import start_thread, substitute_real_threads
 from rapid.concurrency.waiting import Event
 from rapid.errors import StateError
 from rapid.log import log
@@ -167,6 +167,13 @@ def require_usable() -> None:
             " gRPC does not support that: open channels and servers after the fork, or start processes by"
             " spawn or forkserver"
         )
+
+
+@cache
+def start_real_poller() -> None:
+    """Start the poller of grpc.aio for good, on a real thread. As a greenlet it would never yield."""
+    with substitute_real_threads(sys.modules["grpc._cython.cygrpc"]):
+        grpc.aio.init_grpc_aio()
 
 
 @cache

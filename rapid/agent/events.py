@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import suppress
 
 from rapid.agent.reports import Report, now
+from rapid.concurrency.originals import Lock
 
 KEPT = 1024
 """The number of reports that are kept for slow or reconnecting readers."""
@@ -22,7 +22,7 @@ class Events:
         self.last = 0
         """The number of the newest report."""
         self._closed = False
-        self._lock = threading.Lock()
+        self._lock = Lock()
         self._waiting: dict[asyncio.Event, asyncio.AbstractEventLoop] = {}
 
     def append(self, report: Report) -> None:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import asdict
 from typing import Any
 
+from rapid.concurrency.originals import RLock
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint
 from rapid.protocol.lease.offers import Offer
@@ -28,7 +28,7 @@ class Workers:
 
     def __init__(self) -> None:
         self.view: View | None = None
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._offered: dict[tuple[str, str], Endpoint] = {}
         self._abandoned = BoundedDict[tuple[str, str], dict[str, Any]](ABANDONED)
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, Generic, TypeVar
 
+from rapid.concurrency import green
 from rapid.concurrency.futures import uncancellable_future
 from rapid.concurrency.originals import RLock
 from rapid.concurrency.threads import start_loop
@@ -64,6 +65,7 @@ class CallLoop:
         with self._lock:
             self._users.add(user)
             if self._loop is None:
+                green.require_supported()
                 try:
                     self._loop = start_loop("rapid calls")
                 except RuntimeError as error:

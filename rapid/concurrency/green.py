@@ -6,23 +6,31 @@ or it stops all others. Its sockets work only on the thread of that hub.
 
 from __future__ import annotations
 
-import socket
+import atexit
+import os
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import cache
 from importlib import import_module
+from types import SimpleNamespace
 from typing import Any
 
+from rapid.concurrency import originals
 from rapid.concurrency.originals import RLock, get_ident
 from rapid.errors import StateError
 
-OLDEST_GEVENT = (24, 2)
-"""The oldest release that was tried with patched threads."""
+OLDEST_GEVENT = 24
+"""The oldest major version that was tried with patched threads."""
+EXIT_TIMEOUT = 1.0
+"""Seconds for which the end of the process waits for the library's threads."""
 
 Waiter = tuple[Callable[[float | None], object], Callable[[], None]]
 """A function that sleeps for at most so many seconds, and one with which any thread ends that sleep."""
 
-_own_threads: set[int] = set()
+_own_threads: dict[int, bool] = {}
+"""The library's threads, each with whether its hub ends with it."""
 _home: Any = None
 """The hub of the application's greenlets."""
 
@@ -49,8 +57,8 @@ def has_green_threads() -> bool:
 
 def require_supported() -> None:
     """Raise :class:`StateError` if the process's locks do not work between real threads."""
-    version = getattr(sys.modules.get("gevent"), "version_info", ())
-    if _is_patched_by_gevent("threading") and version < OLDEST_GEVENT:
+    version = getattr(sys.modules.get("gevent"), "__version__", "0")
+    if _is_patched_by_gevent("threading") and int(version.partition(".")[0]) < OLDEST_GEVENT:
         patch, other = "gevent.monkey.patch_all", "upgrade gevent"
     elif _is_patched_by_eventlet("thread"):
         patch, other = "eventlet.monkey_patch", "use gevent"
@@ -62,16 +70,60 @@ def require_supported() -> None:
     )
 
 
+def is_main_thread() -> bool:
+    """Return whether the caller may set signal handlers, as every greenlet of the main thread may."""
+    if has_green_threads():
+        return get_ident() not in _own_threads and bool(sys.modules["gevent"].get_hub().main_hub)
+    return threading.current_thread() is threading.main_thread()
+
+
+def find_subprocess() -> Any:
+    """Return a module ``subprocess`` that works on any thread. That of gevent needs the main one."""
+    is_patched = uses_gevent() or _is_patched_by_eventlet("os", "select", "subprocess")
+    return _load_subprocess() if is_patched else import_module("subprocess")
+
+
+@cache
+def _load_subprocess() -> object:
+    system = import_module(os.name)  # the module in C behind `os`, which nobody patches
+    calls = {name: getattr(system, name) for name in ("close", "read", "waitpid", "write")}
+    copies = {name: getattr(originals, name) for name in ("select", "selectors", "time")}
+    return originals.load_copy(
+        "subprocess", os=SimpleNamespace(**vars(os) | calls), threading=originals, **copies
+    )
+
+
 @contextmanager
 def own_thread() -> Iterator[None]:
     """Mark the calling thread as the library's, and free the hub that a patched function creates on it."""
-    _own_threads.add(get_ident())
+    _own_threads[get_ident()] = True
     try:
         yield
     finally:
-        _own_threads.discard(get_ident())
-        if uses_gevent() and (hub := import_module("gevent.hub")._get_hub()) is not None:
-            hub.destroy()
+        try:
+            # a hub is true once it has run; the garbage collector frees the others
+            if _own_threads[get_ident()] and uses_gevent() and (hub := sys.modules["gevent.hub"]._get_hub()):
+                hub.destroy()
+            if has_green_threads():  # or `threading` would list the thread while one of its sockets exists
+                getattr(threading, "_active", {}).pop(threading.get_ident(), None)
+        finally:
+            del _own_threads[get_ident()]
+
+
+def keep_hub() -> None:
+    """Spare the hub of the calling thread, because a socket that needs it may outlive the thread."""
+    if get_ident() in _own_threads:
+        _own_threads[get_ident()] = False
+
+
+@atexit.register
+def _wait_for_own_threads() -> None:
+    """Let threads end before the interpreter does. It crashes if it must stop one inside a greenlet."""
+    if uses_gevent() or _is_patched_by_eventlet("socket"):
+        until = originals.monotonic() + EXIT_TIMEOUT
+        # after a fork the threads are gone
+        while _own_threads.copy().keys() & sys._current_frames() and originals.monotonic() < until:
+            originals.sleep(0.005)
 
 
 def spawn(function: Callable[[], object]) -> None:
@@ -112,7 +164,7 @@ def _wait_in_gevent() -> Iterator[Waiter]:
 
 @contextmanager
 def _wait_in_eventlet() -> Iterator[Waiter]:
-    reader, writer = socket.socketpair()
+    reader, writer = import_module("socket").socketpair()
     writer.setblocking(False)
 
     def sleep(seconds: float | None) -> None:

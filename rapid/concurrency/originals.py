@@ -12,13 +12,13 @@ from importlib.util import module_from_spec
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-__all__ = ["Lock", "RLock", "get_ident", "monotonic", "select", "selectors", "sleep", "thread", "time"]
+__all__ = ["Lock", "RLock", "select", "selectors", "thread", "time"]
 
 
-def _load_copy(name: str, **imports: ModuleType) -> ModuleType:
+def load_copy(name: str, **imports: object) -> ModuleType:
     """Load a standard module anew. Its own imports prefer the given modules."""
 
-    def find(wanted: str, *arguments: Any) -> ModuleType:
+    def find(wanted: str, *arguments: Any) -> object:
         return imports.get(wanted) or __import__(wanted, *arguments)
 
     spec = import_module(name).__spec__
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
     import time
     from threading import Lock, RLock
 else:
-    thread, time, select = _load_copy("_thread"), _load_copy("time"), _load_copy("select")
-    selectors = _load_copy("selectors", select=select)
+    thread, time, select = load_copy("_thread"), load_copy("time"), load_copy("select")
+    selectors = load_copy("selectors", select=select)
     # these block all greenlets of a thread, so never wait for anything while holding one
     Lock, RLock = thread.allocate_lock, thread.RLock
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
+from types import ModuleType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from rapid.concurrency import green, originals
@@ -41,8 +42,8 @@ def start_thread(function: Callable[[], object], name: str, *, inherits: bool = 
     """
     if not green.has_green_threads():
         return _start_standard(function, name, inherits)
-    thread = BareThread(function, name)
-    thread.start()
+    thread = _BareThread(function, name)
+    originals.thread.start_new_thread(_run_as_own, (thread.run,))
     with suppress(RuntimeError):
         green.spawn(thread.join)  # a hub that knows of nothing to wait for raises LoopExit
     return thread
@@ -56,7 +57,7 @@ def start_application_thread(function: Callable[[], object], name: str, *, inher
     """
     if not green.has_green_threads():
         return _start_standard(function, name, inherits)
-    thread, context = BareThread(function, name), copy_context() if inherits else Context()
+    thread, context = _BareThread(function, name), copy_context() if inherits else Context()
     green.spawn(lambda: context.run(threading.Thread(target=thread.run, name=name, daemon=True).start))
     return thread
 
@@ -78,6 +79,20 @@ def start_timer(seconds: float, function: Callable[[], object]) -> None:
     start_thread(wait, "rapid timer")
 
 
+@contextmanager
+def substitute_real_threads(module: ModuleType) -> Iterator[None]:
+    """Let another library's module start threads of the system during a block."""
+
+    def create(target: Callable[[], object], **options: object) -> _BareThread:
+        return _BareThread(target, module.__name__)
+
+    vars(module)["threading"] = SimpleNamespace(**vars(threading) | {"Thread": create})
+    try:
+        yield
+    finally:
+        vars(module)["threading"] = threading
+
+
 def _start_standard(function: Callable[[], object], name: str, inherits: bool) -> Thread:
     sys.audit("rapid.start_thread", name)  # virtual time refuses it, and needs the caller's context for that
     thread = threading.Thread(target=_run_as_own, args=(function,), name=name, daemon=True)
@@ -90,7 +105,7 @@ def _run_as_own(function: Callable[[], object]) -> None:
         function()
 
 
-class BareThread:
+class _BareThread:
     """A thread of the system, in a process whose ``threading.Thread`` is a greenlet."""
 
     native_id: int | None = None
@@ -99,7 +114,7 @@ class BareThread:
         self._target, self._name, self._ended = target, name, Event()
 
     def start(self) -> None:
-        originals.thread.start_new_thread(_run_as_own, (self.run,))
+        originals.thread.start_new_thread(self.run, ())
 
     def run(self) -> None:
         try:

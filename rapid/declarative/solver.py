@@ -14,6 +14,7 @@ from typing import Any
 
 import ortools  # noqa: F401 - a missing extra is reported on import, not by the solver process
 
+from rapid.concurrency.green import find_subprocess
 from rapid.concurrency.originals import monotonic
 from rapid.concurrency.threads import start_thread
 from rapid.concurrency.waiting import Queue
@@ -55,7 +56,7 @@ class _Process:
         self._answers: Queue[Any] = Queue()
         try:
             # a session of its own keeps the terminal's Ctrl-C from it
-            self._process = subprocess.Popen(
+            self._process: subprocess.Popen[bytes] = find_subprocess().Popen(
                 [sys.executable, "-P", worker.__file__],
                 bufsize=0,
                 stdin=subprocess.PIPE,

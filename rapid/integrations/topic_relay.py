@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import rapid
+from rapid.concurrency.green import find_subprocess
 from rapid.errors import RapidError, StateError
 from rapid.integrations.topic_member import Outcome, TopicMember
 from rapid.runtime.services import services_of
@@ -69,7 +70,7 @@ class Relay:
         ours, theirs = socket.socketpair()
         with theirs:
             # in a session of its own, so that Ctrl-C or Ctrl-Z of the job does not make it a failed member
-            process = subprocess.Popen(  # noqa: ASYNC220 - asyncio's would need a watcher thread, and its own loop
+            process = find_subprocess().Popen(  # asyncio's would need a watcher thread, and its own loop
                 [_find_python(), "-P", "-c", f"from {__name__} import main; main()"],
                 stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import IO
 
+from rapid.concurrency.green import find_subprocess
 from rapid.system.processes import find_program, kill_group
 from rapid.transport.daemon_thread import on_daemon_thread
 
@@ -51,7 +52,8 @@ async def run_command(arguments: Sequence[str], seconds: float, limit: int) -> b
 def _start(arguments: Sequence[str]) -> subprocess.Popen[bytes]:
     command, pipe = [find_program(arguments[0]), *arguments[1:]], subprocess.PIPE
     try:
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, process_group=0)
+        start: type[subprocess.Popen[bytes]] = find_subprocess().Popen
+        return start(command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, process_group=0)
     except OSError as error:
         error.filename = arguments[0]  # Windows does not name it
         raise
@@ -69,5 +71,5 @@ def _read_tail(stream: IO[bytes] | None) -> str:
 def _kill(process: subprocess.Popen[bytes]) -> None:
     kill_group(process.pid)
     # a killed process ends at once, unless it hangs in the kernel; the event loop must not wait for that
-    with suppress(subprocess.TimeoutExpired):
+    with suppress(find_subprocess().TimeoutExpired):
         process.wait(0.05)

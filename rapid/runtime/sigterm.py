@@ -22,10 +22,12 @@ from importlib import import_module
 from types import FrameType, SimpleNamespace
 from typing import Any, NoReturn, Protocol
 
+from rapid.concurrency.green import has_green_threads, is_main_thread
 from rapid.concurrency.originals import RLock, sleep
 from rapid.concurrency.threads import start_thread, start_timer
 from rapid.concurrency.waiting import Event, wait_for_all
 from rapid.log import flush, log
+from rapid.system.files import close_now
 from rapid.system.unix import faulthandler, signal
 
 SIGTERM = signal.SIGTERM
@@ -91,8 +93,8 @@ class _Watch:
         self.close_pipe()
 
     def close_pipe(self) -> None:
-        os.close(self.reader)
-        os.close(self.writer)
+        close_now(self.reader)
+        close_now(self.writer)
 
     def _wait(self) -> None:
         if os.read(self.reader, 1) != b"\0":
@@ -108,7 +110,7 @@ _fork = threading.local()
 
 def prepare() -> None:
     """Do the main thread's part of :func:`register`, which another thread is about to call."""
-    if _can_handle() and _is_main_thread():
+    if _can_handle() and is_main_thread():
         with _lock:
             if _wrap_signal():
                 _stand_in()
@@ -141,7 +143,7 @@ def unregister(member: object) -> None:
 
 def restore_default() -> None:
     """Remove the handler in Python once no member needs it. Only the main thread can."""
-    if _is_main_thread():
+    if is_main_thread():
         with _lock:
             if _watch is None:
                 _remove_halt()
@@ -188,7 +190,7 @@ def _get_handler(number: int, /) -> object:
 
 def _set_handler(number: int, handler: object, /) -> object:
     """Serve :func:`signal.signal`."""
-    if number != SIGTERM or not _is_main_thread():
+    if number != SIGTERM or not is_main_thread():
         return _disguise(_set_actual(number, handler))
     with _lock:
         if _watch is not None:
@@ -210,16 +212,12 @@ def _stand_in() -> None:
         return
     try:
         watch = _watch = _watch or _Watch()
-        if _is_main_thread() and _get_actual(SIGTERM) is not _halt:
+        if is_main_thread() and _get_actual(SIGTERM) is not _halt:
             watch.disarm()
             _set_actual(SIGTERM, _halt)
         watch.arm()
     except (OSError, RuntimeError) as error:
         log.warning("the member will not leave at SIGTERM", reason=str(error))
-
-
-def _is_main_thread() -> bool:
-    return threading.current_thread() is threading.main_thread()
 
 
 def _halt(number: int, frame: FrameType | None) -> None:
@@ -229,6 +227,8 @@ def _halt(number: int, frame: FrameType | None) -> None:
     # the handler in C is missing while the program changes its handler
     with suppress(OSError):
         os.write(watch.writer, b"!")
+    if has_green_threads():
+        return  # the work that must end runs on this very thread
     while (member := next(iter(_members.copy()), None)) is not None:
         answered = Event()
         member.call(answered.set)

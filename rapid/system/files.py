@@ -145,6 +145,11 @@ def _unlock(descriptor: int) -> None:
         fcntl.flock(descriptor, fcntl.LOCK_UN)
 
 
+def close_now(descriptor: int) -> None:
+    """Close a pipe or a folder. gevent's ``os.close`` leaves that to a hub, which may never run."""
+    os.closerange(descriptor, descriptor + 1)
+
+
 def _close(descriptor: int) -> None:
     if descriptor in _descriptors:
         _descriptors.remove(descriptor)

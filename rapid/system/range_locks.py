@@ -13,6 +13,8 @@ import sys
 from pathlib import Path
 from typing import Literal
 
+from rapid.system.files import close_now
+
 _FLOCK = struct.Struct("hhqqi0q")
 """``struct flock``: type, whence, start, length and pid."""
 _UNSUPPORTED = "this system does not support open file description (OFD) locks"
@@ -51,7 +53,7 @@ def unlock_file(descriptor: int | None) -> None:
             # closing is not enough while a child that is just starting shares the descriptor
             _control(descriptor, "unlock")
         finally:
-            os.close(descriptor)
+            close_now(descriptor)
 
 
 def open_folder(path: Path) -> int:
@@ -89,7 +91,7 @@ def _control(
 def _close_in_child() -> None:
     """Close the inherited descriptors, so that a forked child does not keep the lock of a dead parent."""
     while _held:
-        os.close(_held.pop())
+        close_now(_held.pop())
 
 
 if hasattr(os, "register_at_fork"):

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol, Self, TypeVar
 
 from rapid.arguments import require_callable, require_whole
 from rapid.cluster import Cluster
+from rapid.concurrency.originals import monotonic
+from rapid.concurrency.threads import call_on_thread, run_loop
+from rapid.concurrency.waiting import wait_for_result
 from rapid.durations import Duration, to_seconds
 from rapid.errors import SettingsError, StateError, WaitTimeout
 from rapid.overlay.member import Endpoint, as_endpoint
@@ -65,8 +66,7 @@ class Network:
 
     def __exit__(self, *exception: object) -> None:
         # on another thread, because this one may have an event loop
-        with ThreadPoolExecutor(1) as thread:
-            thread.submit(asyncio.run, self.close()).result()
+        wait_for_result(call_on_thread(lambda: run_loop(self.close()), "rapid network"))
 
     async def __aenter__(self) -> Self:
         return self
@@ -194,7 +194,7 @@ class Network:
         return ActiveFault(kind, tuple(f"{host.address}:{PORT}" for host in hosts), self._read_clock, undo)
 
     def _read_clock(self) -> float:
-        return time.monotonic()
+        return monotonic()
 
     def _divide(self, side_of: dict[Any, int]) -> None:
         if self._partition is not None:

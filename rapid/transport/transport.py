@@ -12,9 +12,17 @@ from math import inf
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Protocol
 
+from rapid.concurrency.green import has_green_threads
 from rapid.deprecated.wire import refuse_pieces
 from rapid.errors import BindError, TLSError
-from rapid.grpc_import import grpc, let_children_end, require_threads, require_usable, warn_at_fork
+from rapid.grpc_import import (
+    grpc,
+    let_children_end,
+    require_threads,
+    require_usable,
+    start_real_poller,
+    warn_at_fork,
+)
 from rapid.log import log
 from rapid.overlay.member import Endpoint
 from rapid.proto.codec import Encoder, pad
@@ -206,6 +214,8 @@ class Transport:
             return Endpoint(listen.host, port)
         await try_bind(listen)
         require_threads()
+        if has_green_threads():
+            start_real_poller()
         let_children_end()
         warn_at_fork()
         warn_of_pure_protobuf()

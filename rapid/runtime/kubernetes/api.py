@@ -20,6 +20,7 @@ from lightkube import ApiError, Client, ConfigError, KubeConfig
 from lightkube.operators import not_in
 from lightkube.resources.core_v1 import Pod
 
+from rapid.concurrency.green import uses_gevent
 from rapid.concurrency.originals import Lock, sleep
 from rapid.overlay.member import Endpoint
 from rapid.protocol.recovery.siblings import Sibling
@@ -162,7 +163,12 @@ class _Reader:
             sleep(pause)
             return self._list(selector, timeout, limit)
         finally:
-            lock.release()
+            try:
+                if uses_gevent() and self._session is not None:  # its sockets work only on this thread
+                    session, self._session = self._session, None
+                    session.close()
+            finally:
+                lock.release()
 
     def _list(self, selector: str | None, timeout: float, limit: int | None) -> _Pods:
         if clock() < self._paused_until:
