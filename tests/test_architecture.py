@@ -70,6 +70,35 @@ PRIVATE = (
 )
 """The modules whose classes a feature holds, and of which it must not use private attributes."""
 
+THREADS_AND_LOOPS = (
+    *("threading.Thread", "threading.Timer", ".start_new_thread", ".ThreadPoolExecutor", ".new_event_loop"),
+    *(
+        "asyncio.run",
+        "asyncio.Runner",
+        "uvloop.run",
+        "SelectorEventLoop",
+        "ProactorEventLoop",
+        ".set_event_loop",
+    ),
+)
+PATCHED = (
+    *(f"threading.{name}" for name in ("Lock", "RLock", "Event", "Condition", "Semaphore")),
+    *("queue.Queue", "queue.SimpleQueue", "futures.Future", "futures.wait", "time.monotonic", "time.sleep"),
+)
+"""What gevent or freezegun replaces."""
+OWN_PROCESSES = (
+    *("rapid.cli", "rapid.bench", "rapid.declarative.worker"),
+    *("rapid.agent.output", "rapid.agent.signals"),
+)
+"""Programs, which share their process with no application."""
+EXEMPT = {
+    ("rapid.log_thread", "concurrent.futures.Future"),  # for isinstance
+    ("rapid.testing.engine.escapes", "threading.Condition"),  # it limits the application's waits
+    ("rapid.concurrency.loop", "asyncio.SelectorEventLoop"),  # as a base class
+    ("rapid.integrations.topic_relay", "asyncio.run"),  # in its helper process
+    ("rapid.testing.engine.runner", "threading.Lock"),  # only the application's threads take it
+}
+
 LOADS_NONE_OF = ("asyncio", "grpc", "google.protobuf", "structlog")
 IMPORTS_NONE_OF = (
     *LOADS_NONE_OF,
@@ -321,6 +350,32 @@ def features_in_the_member(sources: Sources) -> list[str]:
     )
 
 
+def uses_of_the_host(sources: Sources) -> list[str]:
+    """Where code that runs in an application's process goes round ``rapid.concurrency``."""
+    found = []
+    for module, tree in sources.trees.items():
+        if is_any_of(module, OWN_PROCESSES):
+            continue
+        names, nodes = {}, list(ast.walk(tree))
+        for node in nodes:
+            if isinstance(node, ast.Import | ast.ImportFrom):
+                source = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+                for one in node.names:
+                    names[one.asname or one.name] = source + one.name
+                    names.setdefault(top := one.name.partition(".")[0], top)
+        forbidden = () if module == "rapid.concurrency.threads" else THREADS_AND_LOOPS
+        forbidden += () if is_any_of(module, ("rapid.concurrency",)) else PATCHED
+        for node in nodes:
+            used = [node.func, *node.args] if isinstance(node, ast.Call) else getattr(node, "bases", [])
+            for one in (one.value if isinstance(one, ast.Subscript) else one for one in used):
+                if isinstance(one, ast.Name | ast.Attribute):
+                    first, dot, rest = ast.unparse(one).partition(".")
+                    name = names.get(first, "") + dot + rest
+                    if name.endswith(forbidden) and (module, name) not in EXEMPT:
+                        found.append(f"{module}:{one.lineno} uses {name}")
+    return found
+
+
 def loaded_by(modules: list[str], path: Path) -> list[str]:
     """What of ``LOADS_NONE_OF`` is loaded once a fresh interpreter has imported the modules."""
     program = (
@@ -414,6 +469,25 @@ def test_features_use_no_private_attribute_of_the_member(sources: Sources, examp
 
 def test_features_keep_no_global_registry_of_members(sources: Sources) -> None:
     assert global_registries(sources) == []
+
+
+def test_one_module_creates_all_threads_and_loops(sources: Sources) -> None:
+    assert uses_of_the_host(sources) == []
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "import threading\nthreading.Thread(target=f)",
+        "from threading import Timer as T\nclass A(T): ...",
+        "import asyncio\npool.submit(asyncio.run, main)",
+        "policy().new_event_loop()",
+        "import concurrent.futures\nconcurrent.futures.Future[int]()",
+        "from time import monotonic\nmonotonic()",
+    ],
+)
+def test_the_check_finds_another_way_to_a_thread_or_loop(text: str, tmp_path: Path) -> None:
+    assert len(uses_of_the_host(planted(tmp_path, work__new=text))) == 1
 
 
 def test_the_member_imports_no_feature(sources: Sources) -> None:
