@@ -14,6 +14,7 @@ from rapid import cluster
 from rapid.arguments import require_bool
 from rapid.blocking.calls import CALLS, Start
 from rapid.callables import require_function
+from rapid.concurrency import green
 from rapid.concurrency.no_loop import require_no_loop
 from rapid.concurrency.originals import monotonic
 from rapid.concurrency.threads import start_application_thread
@@ -377,6 +378,8 @@ class Cluster:
             if not (self._was_opened or self._cluster._binding):
                 self._cluster._services.is_closing = True
                 self._cluster._feed.close(None)
+            elif green.halts_threads() and self.work:  # which could not stop during the wait
+                green.spawn(lambda: self._end(call))
             elif not self._has_ended:
                 self._run(call)
         finally:

@@ -77,6 +77,12 @@ def is_main_thread() -> bool:
     return threading.current_thread() is threading.main_thread()
 
 
+def halts_threads() -> bool:
+    """Return whether no green thread can run until the caller returns, as in most signal handlers."""
+    gevent: Any = sys.modules.get("gevent")
+    return has_green_threads() and gevent.getcurrent() is gevent.get_hub()
+
+
 def find_subprocess() -> Any:
     """Return a module ``subprocess`` that works on any thread. That of gevent needs the main one."""
     is_patched = uses_gevent() or _is_patched_by_eventlet("os", "select", "subprocess")

@@ -59,16 +59,16 @@ def test_a_member_votes_while_a_greenlet_never_yields(start, tmp_path):
 
 @pytest.mark.parametrize("patch", PATCHES)
 @pytest.mark.parametrize(
-    ("case", "status", "last"),
-    [("work_until_sigterm", -signal.SIGTERM, "stopped"), ("leave_in_handler", 0, "ready")],
+    ("case", "status"),
+    [("work_until_sigterm", -signal.SIGTERM), ("leave_in_handler", 0)],
 )
-def test_the_member_leaves_at_sigterm(patch, case, status, last, start, tmp_path):
+def test_the_member_leaves_at_sigterm(patch, case, status, start, tmp_path):
     with create_member(tmp_path) as other:
         changes, program = other.changes(WITHIN), start(f"python -m greenlets {patch} {case}")
         wait_until(lambda: program.output, lambda: program.log)
         program.terminate()
         require_end(program, status)
-        assert program.output.split()[-1] == last
+        assert program.output.split()[-1] == "stopped"
         assert next(one for one in changes if isinstance(one, ViewChange) and one.removed).removed[0].left
 
 

@@ -122,21 +122,20 @@ def compute():
             sleep(0.01)
 
 
-def work_until_sigterm():
+def work_until_sigterm(member=None):
     def run(token, stop):
         print("ready")
         stop.wait()
         print("stopped")
 
-    with create_member() as cluster, blocking.singleton(cluster, run, exclusive=True):
+    with member or create_member() as cluster, blocking.singleton(cluster, run, exclusive=True):
         list(cluster.views())
 
 
 def leave_in_handler():
+    cluster = create_member()
     signal.signal(signal.SIGTERM, lambda *_: cluster.leave())
-    with create_member() as cluster:
-        print("ready")
-        list(cluster.views())
+    work_until_sigterm(cluster)
 
 
 def exit_during_look_up():
