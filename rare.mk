@@ -41,7 +41,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 .PHONY: verify-cases verify-properties linearizability tooz kubernetes-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
-.PHONY: long-checks package check-package other-python compat neighbours
+.PHONY: long-checks package check-package other-python compat neighbours hosts
 
 ##@ Long checks
 
@@ -241,6 +241,10 @@ compat: $(VENV)/.installed-dev $(VENV)/.uv
 ## the wheel under the newest tracing libraries, profilers and debuggers; OPTIONS="--only sentry"
 neighbours: $(VENV)/.installed-dev $(VENV)/.uv
 	$(BIN)/python -m tests.neighbours $(OPTIONS) $(PYTEST_FLAGS)
+
+## a member under the newest gevent, freezegun, uWSGI and other tools that patch or embed Python
+hosts: $(VENV)/.installed-dev $(VENV)/.uv
+	$(BIN)/python -m tests.hosts $(OPTIONS) $(PYTEST_FLAGS)
 
 # What the targets above install
 
