@@ -303,7 +303,10 @@ def test_ctrl_c_interrupts_a_blocking_call(blocked: str) -> None:
 
     def interrupt() -> None:
         wait_until(lambda: b.stats["streams_failed"] if blocked == "start" else feed_of(b).awaited)
-        signal.pthread_kill(main, signal.SIGINT)
+        if hasattr(signal, "pthread_kill"):
+            signal.pthread_kill(main, signal.SIGINT)
+        else:
+            signal.raise_signal(signal.SIGINT)  # on another thread, as the console of Windows does
 
     thread = threading.Thread(target=interrupt)
     thread.start()

@@ -22,7 +22,7 @@ def _is_narrowed(config):
 
 def pytest_configure(config):
     if _is_narrowed(config):
-        names = LIST["brief"] + ([] if config.getoption("brief") else LIST["rest"])
+        names = LIST["brief" if config.getoption("brief") else "all"]
         config.args = [str(ROOT / name) for name in names]
 
 

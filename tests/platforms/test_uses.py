@@ -43,7 +43,9 @@ def test_the_demo_agrees(tmp_path):
 
 def test_ten_members_are_measured_exported_and_reported(tmp_path):
     options = re.search(r"^rapid bench run bootstrap (.*)", README, re.MULTILINE)[1]
-    done = run_rapid(f"bench run bootstrap-crash {options} --nodes 10 --runs 1 --keep-logs", tmp_path)
+    done = run_rapid(
+        f"bench run bootstrap-crash {options} --nodes 10 --runs 1 --limit 500 --keep-logs", tmp_path
+    )
     assert "not measured" in done.stderr
     assert len(list(tmp_path.glob("bench-logs/*/*.log"))) == 10
     (row,) = json.loads(run_rapid("bench export --format json", tmp_path).stdout)

@@ -96,7 +96,7 @@ async def test_a_free_lock_proves_nothing_of_another_machine_or_a_strange_file(t
         "a.member": '[1]\n{"node_ids": 3}\n\xff\n',
     }.items():
         (tmp_path / name).write_text(content)
-    os.mkfifo(tmp_path / "pipe.member")
+    getattr(os, "mkfifo", os.mkdir)(tmp_path / "pipe.member")
     member = registered(tmp_path)
     assert (await member(), member.ended) == ([AT], {})
     assert (tmp_path / "a.member").exists()
@@ -128,12 +128,13 @@ async def test_only_a_voter_that_could_not_come_back_is_warned(start, caplog):
 
 
 async def test_a_tilde_is_the_home_and_a_relative_path_is_reported(tmp_path, monkeypatch, caplog):
-    monkeypatch.setenv("HOME", str(tmp_path))
+    for name in ("HOME", "USERPROFILE"):
+        monkeypatch.setenv(name, str(tmp_path))
     monkeypatch.chdir(tmp_path)
     for path in ("~/members", "members"):
         async with rapid.Cluster("127.0.0.1:0", seeds=discovery.directory(path)):
             flush()
-            assert (f"working directory path={tmp_path}/members" in caplog.text) == (path == "members")
+            assert (f"working directory path={tmp_path / 'members'}" in caplog.text) == (path == "members")
     assert [one.name for one in tmp_path.iterdir()] == ["members"]
     with pytest.raises(rapid.SettingsError, match="home directory"):
         discovery.directory("~nobody-of-this-name/members")

@@ -67,6 +67,13 @@ async def test_a_file_that_is_missing_or_broken(tmp_path: Path, content: bytes |
     assert await found.addresses(ME) == at("10.0.0.2")
 
 
+async def test_a_file_that_cannot_be_examined_is_a_failed_look_up(tmp_path: Path) -> None:
+    # as in a closed folder, which root could enter
+    found, stats = looking(discovery.file(tmp_path / ("long" * 100)))
+    assert await found.addresses(ME) == []
+    assert stats == {FAILED: 1}
+
+
 # SRV
 
 
@@ -190,7 +197,9 @@ async def test_spellings_of_one_address_are_one_seed() -> None:
     ["10.0.0.2\t10.0.0.1:7400\r\nfd00::1\n", json.dumps(["fd00::1", "10.0.0.2", "10.0.0.1"], indent=1)],
 )
 async def test_seeds_from_a_program(output: str) -> None:
-    provider = discovery.command(["printf", "%s", output], port=7400)
+    provider = discovery.command(
+        [sys.executable, "-ISc", f"open(1, 'wb').write({output.encode()})"], port=7400
+    )
     assert await provider() == at("10.0.0.1", "10.0.0.2", "fd00::1")
 
 

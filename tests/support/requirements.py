@@ -16,6 +16,8 @@ def explain_absence(module):
     package = module.partition(".")[0]
     if package in WHEELS_END and sys.version_info >= WHEELS_END[package] and not find_spec(package):
         return f"{package} has no wheel for Python {sys.version_info.major}.{sys.version_info.minor}"
+    if package == "uvloop" and sys.platform == "win32":
+        return "needs uvloop, which has no wheel for Windows"
     return None
 
 
