@@ -22,6 +22,10 @@ STUCK, MUTE, TWO_OWNERS = "stuck", "holds back work without a reason", "two owne
 BADNESS = {WORKS: 0, FORCED: 0, COMPLETED: 1, STUCK: 2, MUTE: 2, TWO_OWNERS: 3}
 
 
+class NoCluster(Exception):
+    """The hosts form no cluster even without a fault."""
+
+
 class Host(NamedTuple):
     seeds: tuple[int, ...] = (0, 1, 2)
     expected: int = 2
@@ -101,7 +105,8 @@ class Telling:
 
     def form(self):
         self.world.start()
-        self.world.run_until(self._works, PARTITION)
+        if not self.world.run_until(self._works, PARTITION):
+            raise NoCluster
 
     def restart(self, *hosts):
         self._has_founded = False
@@ -135,6 +140,8 @@ class Telling:
             self.tell()
             self.world.heal()
             return self._recover()
+        except NoCluster:
+            return STUCK
         except TwoOwners:
             return TWO_OWNERS
 
@@ -173,7 +180,7 @@ class Telling:
 def compare(story):
     """Return the outcome of a story, and fail if a release does better."""
     outcome = (telling := Telling(story)).finish()
-    assert outcome != MUTE, outcome
+    assert outcome not in (MUTE, STUCK), outcome
     if outcome == TWO_OWNERS:
         assert LAYOUTS[story.layout][0].expected == 1, "two owners despite bootstrap_expect"
         if telling.starts_first_seed_hidden:

@@ -6,9 +6,10 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import LEVEL_0_5, LEVEL_0_6, Member, NodeId
+from rapid.protocol.join.obstacles import explain_gathering
 from rapid.protocol.join.replacement import Replacement
 from rapid.protocol.join.seed_answers import HESITATES
-from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, JoinStatus
+from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, JoinStatus, ProbeAck
 from rapid.settings import Settings
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
@@ -177,3 +178,70 @@ def test_it_says_why_nobody_founds(seeds, expected, answering, text):
         me.hears(number)
     me.founds(after=ROUND)
     assert text in me.replacement.obstacle
+
+
+def omitting(me, **options):
+    survivor = Survivor(me, **options)
+    survivor.context.set_seeds([at(number) for number in range(3) if number != me])
+    survivor.install([LEVEL_0_6] * 3)
+    return survivor
+
+
+def test_only_an_electing_voter_that_omits_itself_asks_how_the_seeds_found():
+    assert set(omitting(1).probes) == {at(0), at(2)}
+    assert not any(one.probes for one in (Survivor(1), omitting(1, expected=1), omitting(1, votes=False)))
+
+
+@pytest.mark.parametrize("elects", [False, True])
+@pytest.mark.parametrize("first", ["is silent", "survives", "refuses", "has asked"])
+def test_a_survivor_that_omits_itself_leaves_the_founding_to_a_seedless_one(elects, first):
+    me = omitting(1)
+    ack = ProbeAck(at(0), NodeId.draw(Random(0)), me.probes[at(0)].sequence, HERE, 7, 0, elects=elects)
+    me.context.gathering.on_ack(ack)
+    me.votes_for(2, candidate=False)
+    me.founds()
+    if first == "refuses":
+        me.replacement.on_refused(at(0))
+    elif first == "survives":
+        me.votes_for(0, candidate=False, to_seed=False, abstains=True)
+        me.hears(0, OUTSIDE, HERE)
+    elif first == "has asked":
+        me.votes_for(0, candidate=False, abstains=True)
+    me.founds(after=ROUND)
+    waits = not elects and first in ("is silent", "survives")
+    assert me.is_candidate_beside(2) is not waits
+    assert me.asked[at(2)].abstains is waits
+    assert (f"alone: start {at(0)}, or" in me.replacement.obstacle) is (waits and first == "is silent")
+    assert me.votes_for(2) is waits
+
+
+def test_it_names_the_silent_seed_of_an_older_release():
+    me = Survivor(1)
+    me.install([LEVEL_0_5, LEVEL_0_6, LEVEL_0_6])
+    me.is_candidate_beside(2)
+    me.founds(after=ROUND)
+    assert f"older release may have founded a cluster alone: start {at(0)}" in me.replacement.obstacle
+    assert not me.asked[at(2)].abstains
+
+
+@pytest.mark.parametrize("options", [{"expected": 1}, {"witness_wait": 20.0}, {"votes": False}], ids=str)
+def test_a_survivor_that_never_asks_for_votes_gives_its_own_to_a_higher_seed(options):
+    assert Survivor(1, **options).votes_for(2)
+
+
+@pytest.mark.parametrize("votes", [False, True])
+def test_the_first_survivor_founds_without_asking_if_it_votes(votes):
+    me = Survivor(0, votes=votes)
+    assert me.replacement.advance(0.0, is_first_survivor=True).founds is votes
+    assert bool(me.context.outbox.drain()) is not votes
+
+
+def test_any_other_first_seed_asks_before_it_founds():
+    assert not Survivor(0, expected=1).founds()
+
+
+def test_a_wait_for_seeds_names_their_number_and_the_missing_ones():
+    assert "3 of its seeds" in explain_gathering(3, [at(1)])
+    assert f"reconnect {at(1)}, or" in explain_gathering(3, [at(1)])
+    assert "2 of its seeds" in explain_gathering(1, []), "the founder alone is not enough"
+    assert "reconnect them, or" in explain_gathering(1, [])
