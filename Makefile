@@ -83,9 +83,11 @@ format: $(VENV)/.installed-lint
 	$(BIN)/ruff format
 
 # basedpyright looks for the package in the environment that is active
-## mypy, strict, and whether the types of the public API are complete
+## mypy, strict and for each system, and whether the types of the public API are complete
 types: $(VENV)/.installed-dev
 	$(BIN)/mypy
+	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	PATH="$(abspath $(BIN)):$$PATH" $(BIN)/python -m tests.public_types
 
 ## the manual as a site, in build/site

@@ -35,9 +35,11 @@ KUBERNETES_VERSION ?= 1.34.3
 KUBERNETES := $(abspath $(SERVERS))/kubernetes-$(KUBERNETES_VERSION)
 PROMETHEUS := $(abspath $(SERVERS))/prometheus
 PYTORCH := $(abspath $(SERVERS))/pytorch
+WINE = $(BIN)/python -m tests.platforms.wine $(SERVERS)/windows
 OPENSSH := $(abspath $(SERVERS))/openssh
 
 .PHONY: verify availability availability-tables coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres
+.PHONY: windows macos wine
 .PHONY: verify-cases verify-properties linearizability tooz kubernetes-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
@@ -246,7 +248,21 @@ neighbours: $(VENV)/.installed-dev $(VENV)/.uv
 hosts: $(VENV)/.installed-dev $(VENV)/.uv
 	$(BIN)/python -m tests.hosts $(OPTIONS) $(PYTEST_FLAGS)
 
+# OPTIONS=--brief runs the part that .ci/run takes; both need root, or the right to create user namespaces
+## the portable tests with a Windows CPython under Wine; needs Debian on x86-64, and micromamba or conda
+windows: $(VENV)/.installed-dev $(VENV)/.uv wine
+	$(WINE) python.exe -m pytest --part=everyday --timeout 600 $(OPTIONS) $(PYTEST_FLAGS)
+	$(WINE) $(BIN)/python -m pytest --timeout 600 tests/platforms/test_mixed.py
+
+## the portable tests under an imitation of macOS
+macos: $(VENV)/.installed-dev
+	@.ci/need ip:iproute2
+	$(BIN)/python -m tests.platforms.macos python -m pytest --part=everyday $(OPTIONS) $(PYTEST_FLAGS)
+
 # What the targets above install
+
+wine:
+	@.ci/need /usr/lib/wine/wine64:wine64 wine:wine x86_64-w64-mingw32-ld:binutils-mingw-w64-x86-64 ip:iproute2
 
 # the server is only unpacked, so that no service starts and no host key or account is created
 $(OPENSSH)/.installed:

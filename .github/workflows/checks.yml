@@ -1,4 +1,4 @@
-# Runs .ci/run, and beside it the tests under every supported Python.
+# Runs .ci/run, and beside it the tests under every supported Python and system.
 name: checks
 
 on:
@@ -49,3 +49,26 @@ jobs:
       # first, to show that its small group of dependencies is sufficient
       - run: make quick PYTHON=python
       - run: make demo test test-rest PYTHON=python
+
+  other-systems:
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [windows-2025, macos-15]
+        python: ["3.11", "3.13"]
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
+        with:
+          python-version: ${{ matrix.python }}
+      # the README's commands for a machine without make
+      - run: python -m pip install --upgrade pip
+      - run: python -m pip install --editable ".[all]" --group dev
+        env:
+          PIP_CONSTRAINT: requirements.lock
+      - run: rapid demo --nodes 30 --kill 5
+      - run: python -m pytest --part=everyday

@@ -3,9 +3,9 @@
 import asyncio
 import socket
 from contextlib import suppress
+from importlib import import_module
 
 import pytest
-import uvloop
 
 import rapid
 from rapid.testing import virtual
@@ -141,7 +141,9 @@ async def test_a_task_that_aborts_the_query_of_a_cancelled_task_finishes(network
     assert closed == [True]
 
 
-@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+@pytest.mark.parametrize(
+    "run", [asyncio.run, lambda main: import_module("uvloop").run(main)], ids=["asyncio", "uvloop"]
+)
 def test_a_lost_lock_ends_the_tasks_of_its_timers_but_not_the_next_request(run):
     requests, jobs, timers = [], [], []
 
