@@ -84,6 +84,7 @@ THREADS_AND_LOOPS = (
 PATCHED = (
     *(f"threading.{name}" for name in ("Lock", "RLock", "Event", "Condition", "Semaphore")),
     *("queue.Queue", "queue.SimpleQueue", "futures.Future", "futures.wait", "time.monotonic", "time.sleep"),
+    ".run_coroutine_threadsafe",
 )
 """What gevent or freezegun replaces."""
 OWN_PROCESSES = (

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from rapid.concurrency.futures import submit
 from rapid.errors import StateError, WaitTimeout
 
 if TYPE_CHECKING:
@@ -139,7 +140,7 @@ class MemberControl:
         # the library's loop ends with its last member, and then runs nothing
         with suppress(TimeoutError, RuntimeError):
             async with asyncio.timeout(3 * ASKING_TIMEOUT):
-                asking = asyncio.run_coroutine_threadsafe(self._ask_others(run, address), run.transport.loop)
+                asking = submit(self._ask_others(run, address), run.transport.loop)
                 return await asyncio.wrap_future(asking)
         raise StateError("the member does not answer: it is closed, or its thread is blocked")
 

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
+from contextlib import suppress
 from threading import Condition
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from rapid.concurrency import green
 from rapid.concurrency.originals import RLock
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop, Task
 
 Result = TypeVar("Result")
 
@@ -16,7 +20,7 @@ Result = TypeVar("Result")
 def create_future() -> Future[Any]:
     """Return a future with a lock of the system. Threads wait for it through :mod:`.waiting`."""
     future: Future[Any] = Future()
-    if green.has_green_threads():
+    if green.has_green_threads():  # its locks can lose a wake-up from another thread
         future._condition = Condition(RLock())
     return future
 
@@ -29,6 +33,30 @@ def settle(future: Future[Result], function: Callable[[], Result]) -> None:
         future.set_exception(error)
     else:
         future.set_result(result)
+
+
+def submit(coroutine: Coroutine[Any, Any, Result], loop: AbstractEventLoop) -> Future[Result]:
+    """As ``asyncio.run_coroutine_threadsafe``, with a future from :func:`create_future`."""
+    future: Future[Result] = create_future()
+
+    def begin() -> None:
+        def pass_cancellation(done: Future[Result]) -> None:
+            if done.cancelled():
+                with suppress(RuntimeError):  # the loop is closed
+                    loop.call_soon_threadsafe(task.cancel)
+
+        task = loop.create_task(coroutine)
+        task.add_done_callback(end)
+        future.add_done_callback(pass_cancellation)
+
+    def end(task: Task[Result]) -> None:
+        if task.cancelled():
+            future.cancel()
+        if future.set_running_or_notify_cancel():
+            settle(future, task.result)
+
+    loop.call_soon_threadsafe(begin)
+    return future
 
 
 def uncancellable_future() -> Future[Any]:

@@ -77,6 +77,11 @@ def is_main_thread() -> bool:
     return threading.current_thread() is threading.main_thread()
 
 
+def count_threads() -> int:
+    """Return the number of real threads. Under gevent, ``threading`` counts greenlets, and takes its lock."""
+    return originals.thread._count() + 1 if has_green_threads() else threading.active_count()
+
+
 def halts_threads() -> bool:
     """Return whether no green thread can run until the caller returns, as in most signal handlers."""
     gevent: Any = sys.modules.get("gevent")

@@ -19,6 +19,7 @@ from rapid import blocking, discovery
 from rapid.arguments import require_bool
 from rapid.blocking.member import unwrap
 from rapid.callables import seems_async
+from rapid.concurrency.futures import submit
 from rapid.concurrency.threads import start_loop
 from rapid.concurrency.waiting import wait_for_result
 from rapid.errors import SettingsError
@@ -138,7 +139,7 @@ class Topic:
                 self._register_exit()
 
         # in an empty context: the block must not inherit the caller's lease, or asgiref's state
-        return await asyncio.wrap_future(Context().run(asyncio.run_coroutine_threadsafe, run(), _find_loop()))
+        return await asyncio.wrap_future(Context().run(submit, run(), _find_loop()))
 
     def _register_exit(self) -> None:
         """Close at the exit, before the hooks of the present member, which were registered earlier."""
@@ -154,7 +155,7 @@ class Topic:
         if os.getpid() in self._by_process and os.getpid() in _loops:
             member, relay = self._here()
             with suppress(TimeoutError):
-                closed = asyncio.run_coroutine_threadsafe((relay or member).close(), _find_loop())
+                closed = submit((relay or member).close(), _find_loop())
                 wait_for_result(closed, _EXIT_TIMEOUT)
 
     async def _report(self, outcome: Outcome) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
-from rapid.concurrency.futures import uncancellable_future
+from rapid.concurrency.futures import submit, uncancellable_future
 from rapid.errors import StateError, StateFileError
 from rapid.log import log
 from rapid.overlay.configuration import Configuration
@@ -139,7 +139,7 @@ class Driver:
         the certificates are not valid, and with :class:`StateFileError` when the state cannot be read; the
         driver has then ended.
         """
-        asyncio.run_coroutine_threadsafe(self._main(listen, advertise), self._loop)
+        submit(self._main(listen, advertise), self._loop)
         return self._bound
 
     def join(self) -> None:

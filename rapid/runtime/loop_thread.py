@@ -12,6 +12,7 @@ from importlib import import_module
 from typing import Any
 
 from rapid.concurrency import green
+from rapid.concurrency.futures import submit
 from rapid.concurrency.originals import Lock
 from rapid.concurrency.threads import Thread, create_loop, start_thread
 from rapid.errors import StateError
@@ -91,7 +92,7 @@ class LoopThread:
             if lost in self._users:
                 self._users.remove(lost)
                 if not self._users:
-                    asyncio.run_coroutine_threadsafe(self._finish(), self._loop)
+                    submit(self._finish(), self._loop)
 
     def _run(self, previous: Thread | None) -> None:
         try:

@@ -1,6 +1,5 @@
 """PyTorch's ``RendezvousHandler`` on top of the rounds: stores, exceptions and the member's address."""
 
-import asyncio
 import logging
 import socket
 import sys
@@ -14,6 +13,7 @@ from torch.distributed import PrefixStore, TCPStore
 from torch.distributed.elastic import rendezvous as api
 
 import rapid
+from rapid.concurrency.futures import submit
 from rapid.concurrency.threads import call_on_thread, start_loop
 from rapid.torchrun.options import Options
 from rapid.torchrun.rounds import ClosedError, Group, Rounds, logger
@@ -103,7 +103,7 @@ class Handler(api.RendezvousHandler):  # type: ignore[misc]  # torch is absent w
         return store
 
     def _run(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
-        future = asyncio.run_coroutine_threadsafe(coroutine, self._loop)
+        future = submit(coroutine, self._loop)
         try:
             return future.result()
         except ClosedError:

@@ -8,6 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Generic, Self
 
 from rapid.arguments import require_timeout
+from rapid.concurrency.futures import submit
 from rapid.errors import SettingsError, StateError
 from rapid.runtime.services import services_of
 from rapid.runtime.services.lease_rules import Offer
@@ -116,7 +117,7 @@ class Block(Generic[Key]):
         if not state.loop.is_running():
             raise StateError("the context has ended, and its event loop is closed")
         call, context = self._call(item, payload, seconds), create_call_context()
-        return await asyncio.wrap_future(context.run(asyncio.run_coroutine_threadsafe, call, state.loop))
+        return await asyncio.wrap_future(context.run(submit, call, state.loop))
 
     def _require_entered(self) -> Supervisor[Key]:
         if self._supervisor is None:

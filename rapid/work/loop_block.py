@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
-from rapid.concurrency.futures import create_future
+from rapid.concurrency.futures import create_future, submit
 from rapid.concurrency.threads import run_loop, start_thread
 from rapid.concurrency.waiting import Event, wait_for_all, wait_for_result
 from rapid.errors import NotExecuted, OutcomeUnknown, StateError
@@ -61,7 +61,7 @@ class LoopBlock:
             raise StateError("calls are possible only inside the context; use it in `with`")
         coroutine = call()
         try:
-            response = create_call_context().run(asyncio.run_coroutine_threadsafe, coroutine, self._end[0])
+            response = create_call_context().run(submit, coroutine, self._end[0])
         except RuntimeError:
             coroutine.close()
             raise NotExecuted("the context has ended") from None

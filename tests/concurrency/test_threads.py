@@ -10,10 +10,10 @@ from functools import partial
 
 import pytest
 
-from rapid.concurrency.futures import create_future
+from rapid.concurrency.futures import create_future, submit
 from rapid.concurrency.threads import call_on_thread, run_loop, start_application_thread, start_thread
 from rapid.concurrency.waiting import Queue, wait_for_all, wait_for_result
-from tests.support.waiting import WITHIN
+from tests.support.waiting import WITHIN, until
 
 
 def run(coroutine):
@@ -55,6 +55,22 @@ def test_a_subprocess_runs_under_a_later_policy_of_uvloop_and_leaves_it_alone():
     finally:
         asyncio.set_event_loop_policy(before)
     assert set(vars(policy)) == attributes
+
+
+async def test_a_submitted_coroutine_passes_on_its_end_and_gets_a_cancellation():
+    loop, tasks = asyncio.get_running_loop(), asyncio.Queue()
+
+    async def hang():
+        tasks.put_nowait(asyncio.current_task())
+        await asyncio.Future()
+
+    assert await asyncio.wrap_future(submit(asyncio.sleep(0, 7), loop)) == 7
+    with pytest.raises(TypeError):
+        await asyncio.wrap_future(submit(asyncio.sleep("long"), loop))
+    for first in (0, 1):
+        ends = submit(hang(), loop), await tasks.get()
+        ends[first].cancel()
+        await until(ends[1 - first].cancelled)
 
 
 def test_a_wait_for_futures_needs_all_of_them():

@@ -7,12 +7,12 @@ wake-ups. A thread that is suspended, or waits for a processor, has none.
 from __future__ import annotations
 
 import sys
-import threading
 from collections import deque
 from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from rapid.concurrency.green import count_threads
 from rapid.concurrency.originals import monotonic
 
 if TYPE_CHECKING and sys.platform != "linux":  # where no meter is made
@@ -94,4 +94,4 @@ class Meter:
         wakeups, span = total - self._process_wakeups, min(during, now - self._counted_at)
         self._counted_at, self._process_wakeups = now, total
         waiters = wakeups * (sys.getswitchinterval() + TIMER_SLACK) / max(span, STALL)
-        return max(1.0, min(waiters, threading.active_count()))
+        return max(1.0, min(waiters, count_threads()))

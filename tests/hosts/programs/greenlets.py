@@ -40,7 +40,7 @@ def contend():
 
     def work():
         nonlocal total
-        for _ in range(int(os.environ.get("ROUNDS", "5"))):
+        for _ in range(5):
             with locks.hold("total"):
                 seen = total
                 time.sleep(0.001)
@@ -55,7 +55,7 @@ def contend():
     ):
         for one in [green.spawn(work) for _ in range(20)]:
             one.wait() if "eventlet" in PATCH else one.get()
-        assert total == 20 * int(os.environ.get("ROUNDS", "5"))
+        assert total == 20 * 5
         green.spawn(cluster.update, metadata={"a": "b"})
         cluster.wait_for(predicate=lambda view: view.members[0].metadata)
         with green.Timeout(0.1, False):
