@@ -19,6 +19,7 @@ from rapid.errors import BindError
 from rapid.overlay.member import Endpoint
 from rapid.runtime.seeds import is_wildcard
 from rapid.system.processes import read_descriptor_limits
+from rapid.transport.free_port import explain_failure
 
 GRACE = 2
 """Whole seconds that unfinished responses may take at shutdown."""
@@ -51,7 +52,7 @@ def bound(endpoint: Endpoint, remedy: str = "another with --admin") -> socket.so
         # create_server wraps the system's own error, whose number os.strerror does not know on Windows
         cause = problem.__context__ if isinstance(problem.__context__, OSError) else problem
         is_resolved = isinstance(cause, OSError) and not isinstance(cause, socket.gaierror)
-        reason = getattr(cause, "strerror", cause) if is_resolved else f"{endpoint.host} does not resolve"
+        reason = explain_failure(cause) if is_resolved else f"{endpoint.host} does not resolve"
         raise BindError(
             f"cannot listen on {endpoint} for the admin endpoint: {reason}; choose {remedy}"
         ) from problem

@@ -34,8 +34,14 @@ async def try_bind(listen: Endpoint) -> None:
         if in_use or len(problems) == len(found):
             raise (in_use or problems)[0]
     except (OSError, UnicodeError) as error:
-        reason = getattr(error, "strerror", None) or error
-        raise BindError(f"cannot listen on {listen}: {reason}") from error
+        raise BindError(f"cannot listen on {listen}: {explain_failure(error)}") from error
+
+
+def explain_failure(error: BaseException) -> str:
+    """Return why a bind has failed. A taken port has the same plain words on each system."""
+    if getattr(error, "errno", None) == errno.EADDRINUSE:
+        return "Address already in use"
+    return str(getattr(error, "strerror", None) or error)
 
 
 def is_free(address: Endpoint) -> bool:

@@ -97,14 +97,11 @@ async def test_a_batch_file_is_found_without_its_suffix(tmp_path):
     assert await rapid.discovery.command([tmp_path / "az"], timeout=60)() == [("127.0.0.1", 7400)]
 
 
-def test_a_taken_admin_port_is_explained_in_the_words_of_the_system():
+def test_a_taken_admin_port_is_named_as_such():
     from rapid.agent.server import bound
 
-    with socket.create_server(("127.0.0.1", 0)) as taken, socket.socket() as other:
-        with pytest.raises(OSError, match=r"\d") as expected:
-            other.bind(taken.getsockname())
-        with pytest.raises(rapid.BindError, match=re.escape(expected.value.strerror)):
-            bound(rapid.Endpoint(*taken.getsockname()))
+    with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(rapid.BindError, match="in use"):
+        bound(rapid.Endpoint(*taken.getsockname()))
 
 
 @pytest.mark.parametrize(

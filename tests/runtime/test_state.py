@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -194,7 +195,7 @@ async def test_a_file_that_cannot_be_used_is_an_error_of_start(tmp_path: Path, b
     if blocking:
         start.close()
         start = asyncio.to_thread(rapid.blocking.Cluster(ANY, state=str(path)).start)
-    with pytest.raises(StateFileError, match=f"{path}: unable to open"):
+    with pytest.raises(StateFileError, match=re.escape(f"{path}: unable to open")):
         await start
 
 
