@@ -96,8 +96,7 @@ def find_subprocess() -> Any:
 
 @cache
 def _load_subprocess() -> object:
-    system = import_module(os.name)  # the module in C behind `os`, which nobody patches
-    calls = {name: getattr(system, name) for name in ("close", "read", "waitpid", "write")}
+    calls = {name: getattr(originals.system, name) for name in ("close", "read", "waitpid", "write")}
     copies = {name: getattr(originals, name) for name in ("select", "selectors", "time")}
     return originals.load_copy(
         "subprocess", os=SimpleNamespace(**vars(os) | calls), threading=originals, **copies

@@ -7,12 +7,13 @@ those modules, which are not in ``sys.modules``, so it needs to know neither the
 from __future__ import annotations
 
 import builtins
+import os
 from importlib import import_module
 from importlib.util import module_from_spec
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-__all__ = ["Lock", "RLock", "select", "selectors", "thread", "time"]
+__all__ = ["Lock", "RLock", "select", "selectors", "system", "thread", "time"]
 
 
 def load_copy(name: str, **imports: object) -> ModuleType:
@@ -33,11 +34,13 @@ def load_copy(name: str, **imports: object) -> ModuleType:
 
 if TYPE_CHECKING:
     import _thread as thread
+    import os as system
     import select
     import selectors
     import time
     from threading import Lock, RLock
 else:
+    system = import_module(os.name)  # the module in C behind `os`, which nobody patches
     thread, time, select = load_copy("_thread"), load_copy("time"), load_copy("select")
     selectors = load_copy("selectors", select=select)
     # these block all greenlets of a thread, so never wait for anything while holding one

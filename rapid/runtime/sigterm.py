@@ -23,11 +23,10 @@ from types import FrameType, SimpleNamespace
 from typing import Any, NoReturn, Protocol
 
 from rapid.concurrency.green import has_green_threads, is_main_thread
-from rapid.concurrency.originals import RLock, sleep
+from rapid.concurrency.originals import RLock, sleep, system
 from rapid.concurrency.threads import start_thread, start_timer
 from rapid.concurrency.waiting import Event, wait_for_all
 from rapid.log import flush, log
-from rapid.system.files import close_now
 from rapid.system.unix import faulthandler, signal
 
 SIGTERM = signal.SIGTERM
@@ -88,16 +87,16 @@ class _Watch:
     def stop(self) -> None:
         """Remove the handler in C, and end the thread."""
         self.disarm()
-        os.write(self.writer, b"\0")  # the end of the pipe would not do: a child may have a copy
+        system.write(self.writer, b"\0")  # the end of the pipe would not do: a child may have a copy
         self.thread.join()
         self.close_pipe()
 
     def close_pipe(self) -> None:
-        close_now(self.reader)
-        close_now(self.writer)
+        system.close(self.reader)
+        system.close(self.writer)
 
     def _wait(self) -> None:
-        if os.read(self.reader, 1) != b"\0":
+        if system.read(self.reader, 1) != b"\0":
             _leave_and_end()
 
 
@@ -226,7 +225,7 @@ def _halt(number: int, frame: FrameType | None) -> None:
         _end()
     # the handler in C is missing while the program changes its handler
     with suppress(OSError):
-        os.write(watch.writer, b"!")
+        system.write(watch.writer, b"!")
     if has_green_threads():
         return  # the work that must end runs on this very thread
     while (member := next(iter(_members.copy()), None)) is not None:

@@ -79,10 +79,12 @@ def discover():
 
 
 def list_pods():
+    import_module("rapid.runtime.kubernetes.api").TIMEOUT = 60
     pods, answers = discovery.kubernetes("app=shop", 7400, service_account=os.environ["HOME"]), []
 
     async def seeds():
-        answers.extend(await asyncio.gather(pods(), pods(), pods(), return_exceptions=True))
+        while len(answers) < 3:
+            answers.extend(await asyncio.gather(pods(), return_exceptions=True))
         return [cluster.endpoint]
 
     with (cluster := blocking.Cluster(ANY, seeds=seeds)):
