@@ -7,7 +7,7 @@ import inspect
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar, copy_context
 from logging import WARNING
 from typing import Any
@@ -28,23 +28,25 @@ ListCalls = Callable[[Change], Iterable[Call]]
 SLOW_CALL = 30.0
 """Seconds after which an awaited callback gets a warning, because all later calls wait for it."""
 CLOSE_GRACE = 1.0
-"""Seconds that closing waits for a running call of ``watch``, and again for its clean-up."""
+"""Seconds that closing waits for a running call of ``watch``."""
+FUTURE_GRACE = 3.0
+"""Seconds that ``watch`` waits for a returned future, which may as well last until its member's removal."""
 
 _own_call: ContextVar[Future[None] | None] = ContextVar("rapid watch call", default=None)
 
 
 class WatchCalls:
-    """The running calls of a member's watches, which must be over when the application cleans up."""
+    """The running calls of a member's watches, which should be over when the application cleans up."""
 
     def __init__(self, feed: Feed) -> None:
         self._feed = feed
-        self._running: dict[Future[None], tuple[object, asyncio.Task[Any] | None]] = {}
+        self._running: dict[Future[None], object] = {}
 
     @contextmanager
-    def admit(self, callback: object, task: asyncio.Task[Any] | None) -> Iterator[bool]:
-        """Surround a call, and yield whether it may begin. A call on a thread has no ``task``."""
+    def admit(self, callback: object) -> Iterator[bool]:
+        """Surround a call, and yield whether it may begin."""
         ended = uncancellable_future()
-        self._running[ended] = callback, task  # first: finish() looks after the feed has closed
+        self._running[ended] = callback  # first: finish() looks after the feed has closed
         _own_call.set(ended)
         try:
             yield not self._feed.closed
@@ -53,20 +55,14 @@ class WatchCalls:
             ended.set_result(None)
 
     async def finish(self) -> None:
-        """Wait for the calls, and cancel those that are late. A call that closes the member goes on."""
-        calls = {end: call for end, call in self._running.copy().items() if end is not _own_call.get()}
-        if not calls:
+        """Wait a moment for the calls. Late ones go on, because they may be saving data."""
+        ends = [end for end in self._running.copy() if end is not _own_call.get()]
+        if not ends:
             return
-        ends = [asyncio.wrap_future(end) for end in calls]
-        try:
-            await asyncio.wait(ends, timeout=CLOSE_GRACE)
-        finally:
-            for callback, task in filter(None, (self._running.pop(end, None) for end in calls)):
+        await asyncio.wait([asyncio.wrap_future(end) for end in ends], timeout=CLOSE_GRACE)
+        for end in ends:
+            if (callback := self._running.pop(end, None)) is not None:
                 log.report(WARNING, "a callback of watch outlasts its member", callback=repr(callback))
-                if task is not None:
-                    with suppress(RuntimeError):  # its loop is closed
-                        task.get_loop().call_soon_threadsafe(task.cancel)
-        await asyncio.wait(ends, timeout=CLOSE_GRACE)
 
 
 class Subscription:
@@ -81,6 +77,7 @@ class Subscription:
         self._list_calls = list_calls
         self._watches = watches
         self._due: deque[Call] = deque()
+        self._lasting: set[asyncio.Future[Any]] = set()
         self._ended = False
         self._finished = asyncio.Event()
 
@@ -126,7 +123,7 @@ class Subscription:
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
         """Make a call, and return whether the next may use the same task.
 
-        Plain callbacks share one, so that other tasks never see a view half applied.
+        Calls share one until it is cancelled: a call may exit a context that an earlier one has entered.
         """
         task = asyncio.current_task()
         assert task is not None, "the worker has one"
@@ -134,28 +131,45 @@ class Subscription:
 
         def is_awaited(result: object) -> bool:
             nonlocal warning
-            # a watch may return the task that it has started for a member, which runs until the removal
-            if inspect.isawaitable(result) and not (self._watches and _is_task(result)):
-                warning = task.get_loop().call_later(SLOW_CALL, _report_slow_call, callback)
+            if inspect.isawaitable(result) and not (self._watches and asyncio.isfuture(result)):
+                remedy = "give it a timeout, or start long work with asyncio.create_task()"
+                warning = task.get_loop().call_later(
+                    SLOW_CALL, _report_slow_call, callback, SLOW_CALL, remedy
+                )
             return warning is not None
 
-        with _admit(self._watches, callback, task) as is_admitted:
+        with _admit(self._watches, callback) as is_admitted:
             if not is_admitted:
                 return True
-            _, error = await attempt(callback, argument, is_awaited=is_awaited)
-        if warning is not None:
-            warning.cancel()
-        is_stopped = is_cancelled(self._sentinel) or (self._watches and self._feed.closed)
+            result, error = await attempt(callback, argument, is_awaited=is_awaited)
+            if warning is not None:
+                warning.cancel()
+            elif asyncio.isfuture(result) and not _is_task(result):
+                _, error = await attempt(self._wait_briefly, callback, result)
+        is_stopped = is_cancelled(self._sentinel)
         if error is not None and not (is_stopped and isinstance(error, asyncio.CancelledError)):
             self._feed.callback_failed(callback, error)
-        return warning is None and not task.cancelling()
+        return not (is_stopped or task.cancelling())
+
+    async def _wait_briefly(self, callback: object, future: asyncio.Future[Any]) -> None:
+        """Wait for a future, unless an earlier one still runs: a wait for each member would add up."""
+        if not (future.done() or self._lasting):
+            await asyncio.wait([future], timeout=FUTURE_GRACE)
+            if not future.done():
+                remedy = "later calls go on; await the future in an async function, or do not return it"
+                _report_slow_call(callback, FUTURE_GRACE, remedy)
+        if not future.done():
+            self._lasting.add(future)
+            future.add_done_callback(self._lasting.discard)
+        elif not future.cancelled():
+            future.result()
 
 
 def call_on_this_thread(feed: Feed, calls: Iterable[Call], watches: WatchCalls | None) -> None:
     """Make the calls of a subscription of :mod:`rapid.blocking`, until they end."""
     try:
         for callback, argument in calls:
-            with _admit(watches, callback, None) as is_admitted:
+            with _admit(watches, callback) as is_admitted:
                 try:
                     if is_admitted:
                         refuse_coroutine("callback", callback, callback(argument))
@@ -165,21 +179,19 @@ def call_on_this_thread(feed: Feed, calls: Iterable[Call], watches: WatchCalls |
         log.error("a subscription has ended", reason=str(error))
 
 
-def _admit(
-    watches: WatchCalls | None, callback: object, task: asyncio.Task[Any] | None
-) -> AbstractContextManager[bool]:
-    return nullcontext(True) if watches is None else watches.admit(callback, task)
+def _admit(watches: WatchCalls | None, callback: object) -> AbstractContextManager[bool]:
+    return nullcontext(True) if watches is None else watches.admit(callback)
 
 
-def _is_task(result: object) -> bool:
-    return asyncio.isfuture(result) and hasattr(result, "get_coro")  # a task factory may use another class
+def _is_task(future: object) -> bool:
+    return hasattr(future, "get_coro")  # a task factory may use another class
 
 
-def _report_slow_call(callback: object) -> None:
+def _report_slow_call(callback: object, seconds: float, remedy: str) -> None:
     log.report(
         WARNING,
         "a subscriber's callback delays all later calls",
         callback=repr(callback),
-        seconds=SLOW_CALL,
-        remedy="give it a timeout, or start long work with asyncio.create_task()",
+        seconds=seconds,
+        remedy=remedy,
     )

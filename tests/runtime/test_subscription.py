@@ -18,26 +18,21 @@ from tests.work.test_leftovers import find_warnings
 
 
 @pytest.mark.parametrize("end", ["leave", "close"])
-@pytest.mark.parametrize(("seconds", "expected"), [(0.8, ["begun", "done", "over"]), (9, ["begun", "over"])])
+@pytest.mark.parametrize(("seconds", "is_late"), [(0.8, False), (9, True)])
 @virtual
-async def test_no_call_of_watch_runs_after_the_close(network, end, seconds, expected):
+async def test_no_call_of_watch_begins_after_the_close(network, end, seconds, is_late):
     (member, *_), steps = await network.start(3), []
 
     async def joined(_):
         steps.append("begun")
-        try:
-            await asyncio.sleep(seconds)
-            steps.append("done")
-        finally:
-            await asyncio.sleep(0.1)
-            steps.append("over")
+        steps.append(await asyncio.sleep(seconds, "done"))
 
     member.watch(joined=joined)
     await network.until(lambda: steps)
     await getattr(member, end)()
-    assert steps == expected
+    assert ("done" not in steps) == bool(find_warnings(network, "outlasts its member")) == is_late
     await asyncio.sleep(20)
-    assert (steps, member.stats["callbacks_failed"]) == (expected, 0)
+    assert (steps, member.stats["callbacks_failed"]) == (["begun", "done"], 0)
 
 
 def test_no_call_of_watch_begins_on_a_thread_after_the_close():
@@ -91,19 +86,34 @@ async def test_a_future_is_awaited_before_the_next_call(network):
 
 
 @virtual
-async def test_a_later_call_has_the_variables_of_an_earlier_one_but_not_its_timer(network):
+async def test_futures_are_awaited_again_once_a_lasting_one_has_ended(network):
+    member, lasting, failing = await network.add(), asyncio.Future(), asyncio.Future()
+    member.watch(joined=lambda _: lasting, updated=lambda _: failing)
+    await network.until(lambda: find_warnings(network, "delays all later calls"))
+    lasting.cancel()
+    await member.update(metadata={"a": "b"})
+    await asyncio.sleep(1)
+    failing.set_exception(OSError())
+    await network.until(lambda: member.stats["callbacks_failed"] == 1)
+
+
+@pytest.mark.parametrize(("delay", "failures"), [(1, 1), (3, 0)])
+@virtual
+async def test_a_late_cancellation_fails_only_the_running_call(network, delay, failures):
     member, variable, seen = await network.add(), ContextVar("variable"), []
 
     async def joined(_):
         variable.set("kept")
-        asyncio.get_running_loop().call_later(1, asyncio.current_task().cancel)
+        asyncio.get_running_loop().call_later(delay, asyncio.current_task().cancel)
 
     async def batch(_):
         seen.append(await asyncio.sleep(2, variable.get()))
 
     member.watch(joined=joined, batch=batch)
     await asyncio.sleep(5)
-    assert seen == ["kept"]
+    await member.update(metadata={"a": "b"})
+    await asyncio.sleep(5)
+    assert (seen, member.stats["callbacks_failed"]) == (["kept"] * (2 - failures), failures)
 
 
 @pytest.mark.parametrize("swallowed", [(), asyncio.CancelledError])

@@ -1,0 +1,72 @@
+"""Programs that rely on how callbacks run. They use only public names, so they also run against a release."""
+
+import asyncio
+from contextlib import AsyncExitStack
+from contextvars import ContextVar
+
+import anyio
+import pytest
+
+from rapid.testing import virtual
+
+
+@virtual
+async def test_a_call_may_exit_a_context_that_an_earlier_one_has_entered(network):
+    member, stack, variable, versions = await network.add(), AsyncExitStack(), ContextVar("variable"), []
+
+    async def reconnect(change):
+        await stack.aclose()
+        versions.append(change.view.version)
+        if len(versions) == 1:
+            stack.callback(variable.reset, variable.set("connected"))
+            await stack.enter_async_context(anyio.create_task_group())
+
+    member.subscribe(reconnect)
+    await member.update(metadata={"a": "b"})
+    await asyncio.sleep(1)
+    assert versions == [1, 2]
+
+
+@virtual
+async def test_calls_that_never_wait_apply_a_view_at_once(network):
+    (member, *_), pool, sizes = await network.start(3), [], []
+
+    async def joined(peer):
+        pool.append(peer)
+        asyncio.get_running_loop().call_soon(lambda: sizes.append(len(pool)))
+
+    member.watch(joined=joined)
+    await asyncio.sleep(1)
+    assert sizes == [3, 3, 3]
+
+
+@virtual
+async def test_a_future_may_last_until_the_removal_of_its_member(network):
+    (member, other, *_), futures = await network.start(4), {}
+    member.watch(
+        joined=lambda peer: futures.setdefault(peer.endpoint, asyncio.Future()),
+        removed=lambda peer: futures.pop(peer.endpoint).cancel(),
+    )
+    await network.until(lambda: len(futures) == 4, timeout=4)
+    await other.leave()
+    await network.until(lambda: len(futures) == 3, timeout=1)
+    await member.close()
+    assert not any(future.done() for future in futures.values())
+
+
+@pytest.mark.parametrize("leaves", [False, True])
+@virtual
+async def test_a_call_finishes_its_work_after_the_close(network, leaves):
+    member, steps = await network.add(), []
+
+    async def save(_):
+        if leaves:
+            await member.leave()
+        steps.append("begun")
+        steps.append(await asyncio.sleep(5, "saved"))
+
+    member.watch(batch=save)
+    await network.until(lambda: steps)
+    await member.close()
+    await asyncio.sleep(10)
+    assert steps == ["begun", "saved"]
