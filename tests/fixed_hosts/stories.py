@@ -90,7 +90,7 @@ class Telling:
             listed = [self.hosts[seed] for seed in seeds]
             self.world.add(address, seeds=listed, expected=expected, votes=votes, cluster_name="shop")
         self.work = Work(self.world, Random(seed), share=1.0)
-        self._down, self._has_founded = (), False
+        self._down, self._has_founded, self.has_founded_beside_seedless = (), False, False
         self.world.subscribe(self._on_event)
 
     @property
@@ -173,8 +173,11 @@ class Telling:
         views = {process.membership and process.membership.digest for process in self.world.live}
         return len(views) == 1 and len(self.work.workers()) == len(NAMES)
 
-    def _on_event(self, _, event):
-        self._has_founded |= isinstance(event, Installed) and event.configuration.version == 1
+    def _on_event(self, host, event):
+        if isinstance(event, Installed) and event.configuration.version == 1:
+            self._has_founded = True
+            others = (process.host for process in self.world.live if process.host.endpoint != host)
+            self.has_founded_beside_seedless |= any(not other.seeds for other in others)
 
 
 def compare(story):
@@ -185,7 +188,9 @@ def compare(story):
         assert LAYOUTS[story.layout][0].expected == 1, "two owners despite bootstrap_expect"
         if telling.starts_first_seed_hidden:
             return "two owners, as the first seed starts behind a partition"
+    assert telling.starts_first_seed_hidden or not telling.has_founded_beside_seedless, "a second founder"
     for release in older.RELEASES if BADNESS[outcome] else ():
-        theirs = Telling(story, release).finish()
-        assert BADNESS[theirs] >= BADNESS[outcome], f"{outcome}, but with {release}: {theirs}"
+        theirs = (other := Telling(story, release)).finish()
+        is_by_luck = outcome == COMPLETED and other.has_founded_beside_seedless
+        assert is_by_luck or BADNESS[theirs] >= BADNESS[outcome], f"{outcome}, but with {release}: {theirs}"
     return outcome

@@ -8,6 +8,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import LEVEL_0_6, Member, NodeId
 from rapid.protocol.founding_rules import Rule
 from rapid.protocol.messages import EmbargoNotice, ProbeAck
+from rapid.protocol.recovery.forcing import Forcing
 from rapid.settings import Settings
 from rapid.simulation import World
 from tests.protocol.builders import new_context
@@ -144,3 +145,34 @@ def test_the_wait_survives_a_restart_with_a_state_file():
     world.start(at(1))
     world.expect_agreement(20.0)
     assert founder.node.work_obstacle(founder.clock(world.now)) is None
+
+
+def test_a_later_embargo_leaves_only_its_serial():
+    me = Gatherer()
+    me.embargo.restart(1.0)
+    assert me.embargo.notice(LATER) == EmbargoNotice(2, 0.0)
+
+
+@pytest.mark.parametrize(
+    ("notice", "now", "forces"), [(WAITING, LATER, True), (None, LATER, False), (WAITING, 1.0, False)]
+)
+def test_a_quorum_can_be_forced_only_while_nothing_but_seeds_is_awaited(notice, now, forces):
+    me = Gatherer(notice=notice)
+    me.embargo.restart(0.0)
+    me.context.now = now
+    assert (Forcing(me.context, view(0), now).conclude() is not None) is forces
+
+
+def test_a_member_never_settles_in_a_cluster_that_waits_for_seeds():
+    world, seeds = World(1), [at(number) for number in range(3)]
+    for number in range(6):
+        world.add(at(number), seeds=seeds, expected=2 if number < 3 else 1)
+    world.start()
+    assert world.run_until(lambda: world.view_of(at(0)) is not None, 10.0)
+    world.partition([seeds[1:], [at(number) for number in (0, 3, 4, 5)]])
+    world.run(45.0)
+    working = world.view_of(at(1)).cluster_id
+    assert world.view_of(at(0)).size == 4
+    world.heal()
+    world.expect_agreement(30.0)
+    assert world.view_of(at(0)).cluster_id == working
