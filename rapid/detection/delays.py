@@ -21,6 +21,7 @@ limits of the excuses, that bounds the stay of a dead member (docs/limits.md).
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection
 from math import inf
 
@@ -47,6 +48,10 @@ LEAST_QUEUEING = 0.1
 """The fraction of ``probe_timeout`` below which late answers show no queue. Resent probes are that late."""
 PAUSE_PER_QUEUEING = 4
 """The next probe also waits for this multiple of the queueing, so that the queues drain."""
+TIMERS_KEPT = 16
+PAUSE_PER_TIMER_DELAY = 200
+"""That wait is at most this multiple of the delay of a quarter of the last ``TIMERS_KEPT`` timers. A machine
+with long queues delays many timers; a few late ones have other causes, such as a garbage collection."""
 MAX_QUEUEING = 12
 """The limit of that wait and of the queueing, in intervals. A late timer explains both."""
 QUEUEING_HALF_LIFE = 5.0
@@ -70,6 +75,7 @@ class Delays:
         self._worst, self._worst_at = 0.0, -inf
         self._busy_at = -inf
         """When a timer last fired late."""
+        self._timer_delays = deque[float](maxlen=TIMERS_KEPT)
         self._late: dict[Endpoint, float] = {}
         """By how much each subject's last answer missed the time to resend its probe."""
         self._lateness = 0.0
@@ -93,6 +99,7 @@ class Delays:
 
     def on_timer(self, due: float, now: float) -> None:
         """Record that a timer due at ``due`` fired at ``now``."""
+        self._timer_delays.append(max(0.0, now - due))
         if now - due > ACCURACY:
             self._busy_at = now
             self._add_lag(now - due, now)
@@ -152,7 +159,10 @@ class Delays:
     @property
     def probe_pause(self) -> float:
         """The further pause before the next probe of a subject that has answered."""
-        return min(PAUSE_PER_QUEUEING * self.queueing, self._longest)
+        if not self.queueing:
+            return 0.0
+        usual = sorted(self._timer_delays)[len(self._timer_delays) * 3 // 4]
+        return min(PAUSE_PER_QUEUEING * self.queueing, PAUSE_PER_TIMER_DELAY * usual, self._longest)
 
     def blames(self, subject: Endpoint, now: float) -> bool:
         """Return whether the subject itself is at fault for the probes that it has failed."""

@@ -170,7 +170,7 @@ class Bench:
 def queue_up(delays: Delays, seconds: float, now: float, *, probe_timeout: float = LAN.probe_timeout) -> None:
     """Make this a member of a large cluster whose subjects answer this late, seconds after a late timer."""
     delays.watch(60, (), [at(1)])
-    delays.on_timer(now - 10.01, now - 10)
+    delays.on_timer(now - 10.1, now - 10)
     delays.on_answer(at(1), seconds + probe_timeout / 2, now)
 
 

@@ -78,10 +78,20 @@ def test_more_than_half_of_the_subjects_must_be_clearly_late_for_a_queue(late, q
 def test_late_answers_are_the_networks_unless_a_timer_was_late_too(busy_at, queueing):
     delays = Delays(LAN)
     delays.watch(60, (), [at(1)])
-    delays.on_timer(busy_at - 0.01, busy_at)
+    delays.on_timer(busy_at - 0.1, busy_at)
     delays.on_answer(at(1), 2.3, 0.0)
     assert (delays.queueing, delays.probe_pause) == pytest.approx((queueing, 4 * queueing))
     assert delays.answer_timeout(100) == pytest.approx(3.3 + queueing)
+
+
+@pytest.mark.parametrize(("late", "seconds", "pause"), [(3, 0.5, 0), (4, 0.5, 8), (16, 0.01, 2)])
+def test_probes_pause_only_as_long_as_the_delays_of_many_timers_explain(late, seconds, pause):
+    delays = Delays(LAN)
+    delays.watch(60, (), [at(1)])
+    for timer in reversed(range(40)):
+        delays.on_timer(-seconds * (timer < late), 0.0)
+    delays.on_answer(at(1), 2.3, 0.0)
+    assert delays.probe_pause == pytest.approx(pause)
 
 
 @pytest.mark.parametrize("slow", [1, 10])
