@@ -63,7 +63,7 @@ def interrupt(world, groups, seconds):
     world.heal()
 
 
-# the backgrounds; the first two end before the fault, and the others last
+# the backgrounds; the spikes and the outage end before the fault, and the others last
 
 
 def spike(world, members):
@@ -72,6 +72,18 @@ def spike(world, members):
     world.run(5.0)
     world.heal()
     world.run(3.0)
+
+
+def spike_with_jitter(world, members):
+    """Timers are up to 10 ms late now and then, as beside an application that computes."""
+
+    def hiccup():
+        world.pause([member for member in members if world.processes_of(member)[-1].alive], 0.01)
+        world.after(world.rng.uniform(0.011, 0.04), hiccup)
+
+    hiccup()
+    world.run(4.0)
+    spike(world, members)
 
 
 def outage(world, members):
@@ -112,6 +124,7 @@ FAULTS = {"killed": kill, "silent": power_off, "one-way": deafen}
 BACKGROUNDS = {
     "quiet": lambda world, members: None,
     "spike": spike,
+    "jitter": spike_with_jitter,
     "outage": outage,
     "loss": lambda world, members: lose(0.3, world, tcp=True, seconds=15.0),
     "stalls": stall,
@@ -126,7 +139,7 @@ def tell(fault, background, size, leased, seed):
     leases, formed = Leases(world) if leased else None, world.now
     BACKGROUNDS[background](world, members)
     *others, victim = world.rng.sample(members, size)
-    # the background may have evicted it
+    was_evicted = count_evictions(world, [victim], formed)
     world.run_until(lambda: victim in world.newest, WAIT)
     began, version, sent = world.now, world.newest.version, []
     world.watch(lambda *_: sent.append(None))
@@ -134,7 +147,8 @@ def tell(fault, background, size, leased, seed):
     is_removed = world.run_until(lambda: victim not in world.newest, WAIT)
     figures = {"stayed": world.now - began if is_removed else inf, "views": world.newest.version - version}
     world.run(2.0)
-    figures |= {"evictions": count_evictions(world, others, formed), "messages": len(sent) / size}
+    figures["evictions"] = was_evicted + count_evictions(world, others, formed)
+    figures["messages"] = len(sent) / size
     return figures | ({"interruptions": len(leases.interrupted - {victim})} if leased else {})
 
 
@@ -144,6 +158,15 @@ def split_evenly(size, seed):
     interrupt(world, [members[0::2], members[1::2]], world.rng.uniform(2.0, world.rng.choice((8.0, 25.0))))
     world.run(20.0)
     return {"evictions": count_evictions(world, members, formed), "healed": world.agreed()}
+
+
+def split_briefly(size, seed):
+    """The split ends before many voters can have found that they are no majority."""
+    world, members = form(size, seed)
+    formed = world.now
+    interrupt(world, [members[0::2], members[1::2]], world.rng.uniform(4.0, 8.0))
+    world.run(20.0)
+    return {"evictions": count_evictions(world, members, formed)}
 
 
 def lose_quorum(size, seed):
@@ -161,5 +184,6 @@ STORIES = {
         for fault, background, size, leased in product(FAULTS, BACKGROUNDS, SIZES, (False, True))
     },
     **{f"even split of {size}": partial(split_evenly, size) for size in (4, 6, 10, 20, 50)},
+    "short even split of 22": partial(split_briefly, 22),
     **{f"no quorum among {size}": partial(lose_quorum, size) for size in (3, 4, 5, 10, 20, 50)},
 }

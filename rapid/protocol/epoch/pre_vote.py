@@ -37,7 +37,7 @@ class PreVote:
         self._detector = detector
         self._votes = configuration.votes(context.me)
         self._is_mesh = configuration.voter_count <= context.settings.full_mesh_limit
-        self._is_widespread = False
+        self._is_widespread = self._was_split = False
         self._suspects: set[Endpoint] = set()
         """The members that have missed a probe or were reported, and have not been heard from since."""
         self._heard: set[Endpoint] = set()
@@ -63,6 +63,20 @@ class PreVote:
             return True
         mine, reached = self._configuration, self._heard.union(self._detector.list_reporters(silent))
         return mine.count_voters(reached) >= classic_quorum(mine.voter_count)
+
+    def detect_split(self, silent: Collection[Endpoint], now: float) -> None:
+        """Take it for the end of an outage if the staying members report half of the voters between them.
+
+        A split can end before the check is overdue. The first message from the other half then completes the
+        majority, although its sender is reported too. One grace period in an epoch bounds the delay.
+        """
+        if self._was_split or not self._is_widespread or not silent:
+            return
+        mine, detector, removed = self._configuration, self._detector, set(silent)
+        doubted = [one for one in detector.reported if set(detector.list_reporters([one])) - removed]
+        if mine.voter_count - mine.count_voters(removed.union(doubted)) < classic_quorum(mine.voter_count):
+            self._was_split = True
+            self._context.delays.links.end_outage(self._silent_since, now)
 
     def on_missed(self, member: Endpoint, sent_at: float, now: float) -> None:
         """Record that a member has missed a probe, of this voter or of another observer."""

@@ -171,6 +171,8 @@ class Proposer:
         self.pre_vote.review(now)
         if cut is not None and not (cut.digest in proposals or self.pre_vote.permits(self._list_silent(cut))):
             cut = None
+        if cut is not None and cut.digest not in proposals:
+            self.pre_vote.detect_split(self._list_silent(cut), now)
         if cut is not None and self._removes_stalled(cut, now):
             cut, self._delay.due = None, now + self._settings.probe_retry
         # once another voter has proposed, waiting could only fail the fast round

@@ -41,8 +41,8 @@ class DeadMember(RandomWorld):
             world.crash(victim, silent=fault == "silent")
         bound = bounds[FAULTS.index(fault)]
         is_removed = world.run_until(lambda: world.newest is not None and victim not in world.newest, bound)
-        # the removal of a healthy member may have left no majority to agree
-        if not is_removed and not world.stats()["Evicted"]:
+        # the removal of healthy members may have left only one other, which is no majority
+        if not is_removed and world.newest is not None and world.newest.size > 2:
             world.violated("detection", f"{victim} is {fault}, but still a member after {bound} s ({name})")
         self._stalls = False
         world.heal()

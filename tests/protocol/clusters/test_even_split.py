@@ -4,7 +4,7 @@ import pytest
 
 from rapid.protocol.epoch.pre_vote import PreVote
 from rapid.protocol.messages import Probe
-from tests.availability.grid import interrupt, lose_quorum, split_evenly
+from tests.availability.grid import interrupt, lose_quorum, split_briefly, split_evenly
 from tests.availability.membership import count_evictions, form
 
 LONG = pytest.mark.verify
@@ -34,6 +34,11 @@ def test_a_split_of_ten_seconds_evicts_nobody_among_many_voters(seed):
     interrupt(world, [members[0::2], members[1::2]], 10.0)
     world.run(20.0)
     assert not count_evictions(world, members, formed)
+
+
+@pytest.mark.parametrize("seeds", [[1], pytest.param(range(10), marks=LONG)])
+def test_a_short_split_of_many_voters_never_costs_most_of_a_half(seeds):
+    assert max(split_briefly(22, seed)["evictions"] for seed in seeds) <= 5
 
 
 def test_the_check_finds_halves_that_vote_without_a_majority(monkeypatch):
