@@ -322,6 +322,11 @@ class Monitor:
             if at < edge.at:
                 self._idle_until(edge, at)
 
+    def check(self, endpoint: Endpoint, now: float) -> None:
+        """Probe a subject that another observer has reported, unless it is failing here already."""
+        if (edge := self.edges.get(endpoint)) is not None and (edge.streak or not edge.outcomes):
+            self.probe_soon(endpoint, now)
+
     def _is_reportable(self, edge: Edge, now: float) -> bool:
         return edge.replaced or (edge.faulty and self._delays.blames(edge.subject.endpoint, now))
 

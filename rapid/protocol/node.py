@@ -470,6 +470,8 @@ class Node:
         self._advance(now)
         if (attempt := self._parts.state.attempt) is not None:
             attempt.unreachable(endpoint, now, refused=refused)
+        if isinstance(state := self._parts.state, Membership):
+            state.epoch.on_send_failed(endpoint, now)
         if refused:
             self._follow_monitor(self._parts.monitor.on_refused(endpoint, now), now)
             self._parts.join_handler.on_refused(endpoint)

@@ -134,6 +134,14 @@ class ForceNewClusterRejected:
 
 
 @dataclass(slots=True)
+class Flooded:
+    """For the log: this member has begun to flood the gossip about ``version``."""
+
+    reason: str
+    version: int
+
+
+@dataclass(slots=True)
 class Rejected:
     """A message of a peer was rejected, without effect."""
 
@@ -160,6 +168,7 @@ Event = (
     | OtherClusterFound
     | ForceNewClusterRejected
     | FoundedBesideSilentSeeds
+    | Flooded
     | Rejected
 )
 

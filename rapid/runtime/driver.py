@@ -21,6 +21,7 @@ from rapid.protocol.node import Node
 from rapid.protocol.outputs import (
     Discover,
     Event,
+    Flooded,
     HealthCheckRequest,
     Installed,
     LeaseRenewed,
@@ -457,6 +458,8 @@ class Driver:
                 self._transport.reply(token, message)
             case Notify(Rejected(reason, sender)):
                 log.debug("a message was rejected", reason=reason, sender=sender and str(sender))
+            case Notify(Flooded(reason, version)):
+                log.info("flooding the gossip", local=str(self._transport.me), reason=reason, version=version)
             case Notify(event):
                 if isinstance(event, Installed):
                     self._on_installed(event)

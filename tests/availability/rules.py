@@ -23,6 +23,7 @@ LINKS = "detection.link_quality:LinkQuality."
 DETECTOR = "detection.cut_detector:CutDetector."
 EPOCH = "protocol.epoch.epoch:Epoch."
 REVIEW = "protocol.epoch.reinforcement:Reinforcement."
+TREE = "protocol.epoch.convergecast:Convergecast."
 KILLED, SILENT = "5 of 50 starved members are killed", "5 of 50 starved members lose power"
 THIRD, FOURFOLD = "15 of 50 starved members are killed", "5 of 50 are killed, at a fourfold overload"
 NOISE = "5 healthy, at 30 % TCP loss"
@@ -153,6 +154,13 @@ OVERLOAD = [
         "now <= self._busy_at + 2 * self._longest",
         "True",
         "silent/spike/10",
+    ),
+    Rule(
+        "A few late timers justify only a short pause.",
+        DELAYS + "probe_pause",
+        "PAUSE_PER_TIMER_DELAY * usual",
+        "inf",
+        "silent/jitter/5",
     ),
     Rule("Queueing pauses probes.", DELAYS + "probe_pause", "PAUSE_PER_QUEUEING", "0", SILENT, "messages"),
     Rule(
@@ -299,6 +307,14 @@ NETWORK = [
         "evictions",
         20,
     ),
+    Rule(
+        "Reports of half the voters show a split.",
+        "protocol.epoch.pre_vote:PreVote.detect_split",
+        "if self._was_split or",
+        "if True or",
+        "short even split of 22",
+        "evictions",
+    ),
 ]
 CUTS = [
     Rule(
@@ -368,11 +384,36 @@ CUTS = [
     ),
     Rule(
         "Its root waits for more alerts.",
-        "protocol.epoch.convergecast:Convergecast.delay_proposal",
+        TREE + "delay_proposal",
         "until if until > now else inf",
         "inf",
         "10 of 100 are killed, on two cores",
         "messages",
+    ),
+    Rule(
+        "Entries take a detour.",
+        TREE + "_send_detour",
+        "if others and",
+        "if False and",
+        "streams to the root fail",
+        seeds=4,
+    ),
+    Rule(
+        "The root asks for missing reports.",
+        TREE + "_ask_observers",
+        "[observer]",
+        "[]",
+        "half of the observers miss a kill",
+        seeds=4,
+    ),
+    Rule(
+        "Only the root and its observers time out.",
+        TREE + "_time_out",
+        "now >= self._latest",
+        "True",
+        "one of 40 is impatient",
+        "messages",
+        4,
     ),
     Rule(
         "Gossip avoids reported members.",

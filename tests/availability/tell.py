@@ -7,9 +7,9 @@ import json
 import logging
 import sys
 
-from tests.availability import grid, membership, weak_spots, work
+from tests.availability import grid, membership, tree, weak_spots, work
 
-STORIES = membership.STORIES | grid.STORIES | weak_spots.STORIES | work.STORIES
+STORIES = membership.STORIES | grid.STORIES | tree.STORIES | weak_spots.STORIES | work.STORIES
 
 
 def tell(name, seeds, first=0):

@@ -17,7 +17,7 @@ from rapid.overlay.cut import Cut, CutDigest
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
-from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, Gossip, GossipEntry
+from rapid.protocol.epoch.gossip import Gossip, GossipEntry
 from rapid.protocol.messages import GossipBatch
 
 RANKS = 64
@@ -158,6 +158,11 @@ class Agreement:
             self._stats["rejected:conflicting_vote"] += self.instance.conflicts - conflicts
         return began
 
+    def on_flood(self, now: float) -> None:
+        """Start the timeout of the fast round, whose votes all members get from now on."""
+        if self.proposals:
+            self._schedule_round(now)
+
     def respond(self, now: float) -> None:
         """Broadcast this member's statements in response to those that have arrived."""
         self._broadcast_pending(now)
@@ -265,8 +270,6 @@ class Agreement:
             later = STAGGERED_COORDINATORS + self._rng.random() * spread
         settings = self._settings
         timeout, stagger = settings.fast_round_timeout, settings.coordinator_stagger
-        if self._gossip.divert is not None:  # missing votes are flooded first
-            timeout += DIVERSION_TIMEOUT * settings.fast_round_timeout
         if not self._are_few:
             timeout *= self._delays.patience(now)
         wait = later * stagger + int(later) * self._delays.coordinator_pause(now)
@@ -299,7 +302,8 @@ class Agreement:
 
     def _schedule_round(self, now: float) -> None:
         """Schedule a classic round in case nothing is decided in time."""
-        if self.instance.me is not None:
+        is_collecting = self._gossip.divert is not None and self.proposals  # missing votes are flooded first
+        if self.instance.me is not None and not is_collecting:
             self._round_at = min(self._round_at, now + self._next_round_delay(now))
 
     def _postpone_round(self, now: float) -> None:

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from math import inf
 
 from rapid.consensus.statements import FAST, Vote
-from rapid.detection.alert import Alert
+from rapid.detection.alert import Alert, AlertReason
 from rapid.detection.cut_detector import CutDetector
+from rapid.detection.delays import MAX_PATIENCE
+from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.agreement import hold_up
 from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, GossipEntry
+from rapid.protocol.epoch.inquiry import Inquiry
+from rapid.protocol.messages import GossipBatch
+from rapid.protocol.outputs import Flooded
 
 PROPOSAL_FANOUT = 3
 """The number of subjects to which a member passes a proposal. It only has to reach a fast quorum."""
@@ -27,19 +32,31 @@ class Convergecast:
     alerts behind it, so that each member proposes the same cut by itself. The votes go to the root in the
     same way. A member thus sends a few messages per change, where flooding takes several rounds.
 
-    Anything else ends this phase, and the gossip floods all entries: a second proposal, a classic round, a
-    write, flooded gossip of a peer, or a timeout without a proposal or without a decision.
+    The tree repairs itself. A member sends its entries on a *detour*, to another subject, when a stream has
+    failed or the change takes long. The root asks for the reports that it lacks (:class:`Inquiry`).
+
+    Only the root can tell whether the change still advances, so only the root and its observers time out. The
+    observers wait for as long as the root tells them that it waits too. The gossip then floods all entries,
+    and ``flooded`` is called. A second proposal, a classic round, a write or a peer's flood has that effect
+    at once.
     """
 
     def __init__(
-        self, context: Context, configuration: Configuration, detector: CutDetector, gossip: Gossip
+        self,
+        context: Context,
+        configuration: Configuration,
+        detector: CutDetector,
+        gossip: Gossip,
+        flooded: Callable[[float], None],
     ) -> None:
         self._context = context
         self._delays = context.delays
         self._configuration = configuration
         self._detector = detector
         self._gossip = gossip
+        self._flooded = flooded
         gossip.divert = self._take
+        self._inquiry = Inquiry(context, configuration, detector)
         self._entries: list[Alert | Vote] = []
         """The entries for the root."""
         self._subjects: set[Endpoint] = set()
@@ -52,7 +69,13 @@ class Convergecast:
         """How many entries the parent has."""
         self._last = -inf
         self._send_at = inf
-        self._began = self._ends_at = inf
+        self._began = self._advanced = self._ends_at = inf
+        """When this phase began, when it was last known to advance, and when to review the timeout."""
+        self._holds_up_lease = False
+        self._repair_at = inf
+        self._detours = 0
+        self._carriers: set[Endpoint] = set()
+        """The subjects that were sent entries for the root."""
         self._timeout = DIVERSION_TIMEOUT * context.settings.fast_round_timeout
         self._proposal: tuple[Cut, Endpoint | None] | None = None
         """The first proposal and its source, until it is passed on."""
@@ -69,86 +92,121 @@ class Convergecast:
     @property
     def follows(self) -> bool:
         """Whether this member sees only a part of the alerts, and so leaves the proposal to the root."""
-        return self.is_active and find_root(self._configuration, self._detector.reported) != self._context.me
+        return self.is_active and self._root != self._context.me
+
+    @property
+    def _root(self) -> Endpoint:
+        return find_root(self._configuration, self._detector.reported)
 
     def delay_proposal(self, now: float) -> float:
         """Return until when to wait for further alerts, after new ones have arrived; infinite for no wait.
 
         All members follow the first proposal, so the root batches the alerts of the cluster as each member
-        does its own. Other members see only a part of them, and wait longer. A single planned change does not
-        wait.
+        does its own. A single planned change does not wait.
 
         Busy members pass alerts on late, and a proposal that lacks some ends in a flood. So the wait grows
-        with the lag, at the root only while a member has too few reports to hold the proposal up itself.
+        with the lag, while a member has too few reports to hold the proposal up itself.
         """
         reported, settings = self._detector.reported, self._context.settings
-        if not self.is_active or (len(self._subjects) == 1 and not reported):
+        if not self.is_active or self.follows or (len(self._subjects) == 1 and not reported):
             return inf
         self._delayed_since = min(self._delayed_since, now)
-        until = self._delayed_since + settings.batch_max_delay
-        if find_root(self._configuration, reported) != self._context.me:
-            until += 2 * self._delays.gossip_pause(now)
-        else:
-            until = min(until, now + settings.batch_idle_window)
-            if len(reported) > len(self._detector.failing):
-                until += self._delays.gossip_pause(now)
+        until = min(self._delayed_since + settings.batch_max_delay, now + settings.batch_idle_window)
+        if len(reported) > len(self._detector.failing):
+            until += self._delays.gossip_pause(now)
         return until if until > now else inf
 
-    def end(self, now: float) -> None:
-        """Have the gossip flood all entries from now on. Idempotent."""
-        if self.is_active:
-            self._context.stats["gossip_floods"] += 1
-            self._entries, self._proposal, self.due = [], None, inf
-            self._gossip.flood(now)
+    def on_batch(self, batch: GossipBatch, now: float) -> None:
+        """Handle a peer's batch before its entries."""
+        if not batch.collected:
+            self._flood("peer", now)
+        elif self.due < inf and batch.sender == self._root:
+            self._advanced = now
+            if batch.alerts and not batch.proposals:  # the root lacks a report, which may be on its way
+                self._repair_soon(now)
+
+    def on_send_failed(self, peer: Endpoint, now: float) -> None:
+        """Handle a failed stream, whose queued messages are lost."""
+        self.informed.discard(peer)
+        if self.is_active and peer in self._carriers:
+            self._carriers.remove(peer)
+            self._repair_soon(now)
 
     def wake(self, now: float) -> None:
-        """Pass a new proposal on, and send the parent the entries that it lacks."""
+        """Pass a new proposal on, send the parent the entries that it lacks, and repair the tree."""
         if now < self.due:
             return
+        me, root, reported = self._context.me, self._root, set(self._detector.reported)
         if now >= self._ends_at:
             self._ends_at = self._deadline(now)  # the lag may have grown
-        if now >= self._ends_at:
-            self.end(now)
+        if now >= self._ends_at and self._time_out(root, now):
             return
-        reported = set(self._detector.reported)
-        subjects = dict.fromkeys(self._configuration.subjects(self._context.me))
-        healthy = [subject for subject in subjects if subject not in reported]
+        healthy = [one for one in dict.fromkeys(self._configuration.subjects(me)) if one not in reported]
         if self._proposal is not None:
             self._pass_on(*self._proposal, healthy)
             self._proposal = None
         if now >= self._send_at:
             self._send_at, self._last = inf, now
-            self._send_up(find_root(self._configuration, reported), healthy)
-        self.due = min(self._send_at, self._ends_at)
+            self._send_up(root, healthy)
+        if now >= self._repair_at and root == me:
+            self._reassure(reported, now)
+        elif now >= self._repair_at:
+            self._send_detour(healthy, now)
+        if now >= self._inquiry.due:
+            self._inquiry.due = inf
+            if root == me and self._proposed is None:
+                self._ask_observers()
+        self.due = self._next_timer
 
     def _take(self, entry: GossipEntry, source: Endpoint | None, now: float) -> None:
         """Schedule a new entry of the gossip."""
         if isinstance(entry, Cut) and self._proposed is None:
-            self._proposal = entry, source
-            self._proposed = {removal.endpoint for removal in entry.removed}
-            self._proposed.update(member.endpoint for member in (*entry.joined, *entry.updated))
-            self._sent = sum(map(self._is_needed, self._entries[: self._sent]))
-            self._entries = list(filter(self._is_needed, self._entries))
-            self._began = self.due = now
-            if (lease := self._context.lease).is_needed(now):  # none is granted until the decision
-                allowed = hold_up(lease.duration, self._configuration.voter_count)
-                self._timeout = min(self._timeout, allowed)
-            self._ends_at = self._deadline(now)
+            self._take_proposal(entry, source, now)
         elif isinstance(entry, Alert) or (isinstance(entry, Vote) and entry.rank == FAST):
-            if isinstance(entry, Alert):
-                self._subjects.add(entry.subject.endpoint)
-            if self._is_needed(entry):
-                self._entries.append(entry)
-                pause = GATHERING * self._context.settings.gossip_interval
-                self._send_at = min(
-                    self._send_at, max(now, self._last + pause) if source is None else now + pause
-                )
-            if self._ends_at == inf:
-                self._began = now
-                self._ends_at = self._deadline(now)
-            self.due = min(self.due, self._send_at, self._ends_at)
+            self._collect(entry, source, now)
+        elif isinstance(entry, Cut):
+            self._flood("second_proposal", now)
+        elif isinstance(entry, Value):
+            self._flood("write", now)
         else:
-            self.end(now)
+            self._flood("classic_round", now)
+
+    def _take_proposal(self, cut: Cut, source: Endpoint | None, now: float) -> None:
+        self._proposal = cut, source
+        self._proposed = {removal.endpoint for removal in cut.removed}
+        self._proposed.update(member.endpoint for member in (*cut.joined, *cut.updated))
+        self._sent = sum(map(self._is_needed, self._entries[: self._sent]))
+        self._entries = list(filter(self._is_needed, self._entries))
+        self._holds_up_lease = self._context.lease.is_needed(now)  # none is granted until the decision
+        self._begin_phase(now)
+        self.due = now
+
+    def _collect(self, entry: Alert | Vote, source: Endpoint | None, now: float) -> None:
+        if self._began == inf:
+            self._begin_phase(now)
+        if isinstance(entry, Alert):
+            self._subjects.add(entry.subject.endpoint)
+            self._inquiry.on_alert(entry, now)
+        # reports of silence can come and go, and their verdict needs the flood
+        if (isinstance(entry, Vote) or entry.reason is AlertReason.REFUSED) and not self.follows:
+            self._advanced = now
+        if self._is_needed(entry):
+            self._entries.append(entry)
+            pause = GATHERING * self._context.settings.gossip_interval
+            self._send_at = min(
+                self._send_at, max(now, self._last + pause) if source is None else now + pause
+            )
+        self.due = min(self.due, self._next_timer)
+
+    def _begin_phase(self, now: float) -> None:
+        """Start the timeout of the alerts, or that of the votes."""
+        self._began = self._advanced = now
+        self._ends_at, self._detours = self._deadline(now), 0
+        self._repair_at = now + self._timeout / 2 * (self._delays.patience(now) if self.follows else 1)
+
+    @property
+    def _next_timer(self) -> float:
+        return min(self._send_at, self._ends_at, self._repair_at, self._inquiry.due)
 
     def _is_needed(self, entry: Alert | Vote) -> bool:
         """Return whether the root may lack this entry. It gets the alerts behind a proposal with it."""
@@ -156,7 +214,72 @@ class Convergecast:
 
     def _deadline(self, now: float) -> float:
         """Return when to flood. That multiplies the load, so a busy member waits much longer."""
-        return self._began + self._timeout * self._delays.patience(now) + self._delays.gossip_pause(now)
+        since, timeout = self._advanced, self._timeout
+        if self._holds_up_lease:
+            allowed = hold_up(self._context.lease.duration, self._configuration.voter_count)
+            since, timeout = self._began, min(timeout, allowed)
+        return min(since + timeout * self._delays.patience(now), self._latest) + self._delays.gossip_pause(
+            now
+        )
+
+    @property
+    def _latest(self) -> float:
+        """When any member floods, since the root and all its observers may be out of reach."""
+        return self._began + MAX_PATIENCE * self._timeout
+
+    def _time_out(self, root: Endpoint, now: float) -> bool:
+        """Flood if that is up to this member, and return whether it is."""
+        me = self._context.me
+        if self._holds_up_lease:
+            self._flood("lease", now)
+        elif root == me and self._proposed is None:
+            self._flood("missing_reports", now)
+        elif root == me:
+            self._flood("missing_votes", now)
+        elif root in self._configuration.subjects(me) or now >= self._latest:
+            self._flood("silent_root", now)
+        else:
+            self._ends_at = now + self._timeout / 2  # another voter may become the root
+        return not self.is_active
+
+    def _flood(self, reason: str, now: float) -> None:
+        """Have the gossip flood all entries from now on. Idempotent."""
+        if self.is_active:
+            self._context.stats["gossip_floods"] += 1
+            self._context.stats[f"flood_causes:{reason}"] += 1
+            if reason != "peer":
+                self._context.outbox.notify(Flooded(reason, self._configuration.version))
+            self._entries, self._proposal, self.due = [], None, inf
+            self._gossip.flood(now)
+            self._flooded(now)
+
+    def _repair_soon(self, now: float) -> None:
+        self._repair_at = min(self._repair_at, now + self._context.settings.probe_retry)
+        self.due = min(self.due, self._repair_at)
+
+    def _send_detour(self, healthy: list[Endpoint], now: float) -> None:
+        """Send all entries to the next subject other than the parent. It passes on those that are new."""
+        others = [subject for subject in healthy if subject != self._parent]
+        if others and self._entries:
+            self._context.stats["gossip_detours"] += 1
+            self._carry(self._entries, others[self._detours % len(others)])
+            self._detours += 1
+        self._repair_at = now + self._timeout / 2 * max(self._detours, self._delays.patience(now))
+
+    def _reassure(self, reported: Collection[Endpoint], now: float) -> None:
+        """Tell the root's observers that it is still waiting."""
+        observers = dict.fromkeys(self._configuration.observers(self._context.me))
+        self._gossip.send_empty([observer for observer in observers if observer not in reported])
+        self._repair_at = now + self._timeout / 2
+
+    def _ask_observers(self) -> None:
+        for observer, alerts in self._inquiry.list_requests().items():
+            self._context.stats["reports_requested"] += len(alerts)
+            self._gossip.send_collected(alerts, [observer])
+
+    def _carry(self, entries: list[Alert | Vote], subject: Endpoint) -> None:
+        self._carriers.add(subject)
+        self._gossip.send_collected(entries, [subject])
 
     def _pass_on(self, cut: Cut, source: Endpoint | None, healthy: list[Endpoint]) -> None:
         """Send a proposal with its alerts. Other alerts stay behind, because they could block its voters."""
@@ -174,7 +297,7 @@ class Convergecast:
             if parent != self._parent:
                 self._parent, self._sent = parent, 0
         if self._parent is not None:
-            self._gossip.send_collected(self._entries[self._sent :], [self._parent])
+            self._carry(self._entries[self._sent :], self._parent)
             self._sent = len(self._entries)
 
 

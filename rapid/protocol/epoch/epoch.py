@@ -89,7 +89,9 @@ class Epoch:
         self.detector: CutDetector = CutDetector(configuration, settings.h, settings.l, max_failures)
         self._convergecast: Convergecast | None = None
         if configuration.all_vote and not self._small and configuration.level >= LEVEL_0_2:
-            self._convergecast = Convergecast(context, configuration, self.detector, self.gossip)
+            self._convergecast = Convergecast(
+                context, configuration, self.detector, self.gossip, self._on_flood
+            )
         self.agreement: Agreement = Agreement(
             context, configuration, self.detector, self.gossip, max_failures
         )
@@ -301,8 +303,8 @@ class Epoch:
     def receive(self, batch: GossipBatch, now: float) -> None:
         """Merge a peer's gossip about this epoch."""
         source, count = batch.sender, self.gossip.count
-        if self._convergecast is not None and not batch.collected:
-            self._convergecast.end(now)
+        if self._convergecast is not None:
+            self._convergecast.on_batch(batch, now)
         if not self.awaits_majority:  # gossip may have waited for this address since before the restart
             self._quorum_check.on_heard(source, now)
         if self._sweep is not None and self._sweep.on_heard(source, now):
@@ -337,6 +339,11 @@ class Epoch:
         member = self.configuration.member(peer)
         if member is not None and member.node_id == node_id and self._sweep.on_heard(peer, now):
             self._report_sweep(peer, now)
+
+    def on_send_failed(self, peer: Endpoint, now: float) -> None:
+        """The stream to this peer has failed."""
+        if self._convergecast is not None:
+            self._convergecast.on_send_failed(peer, now)
 
     def expire_report(self, peer: Endpoint, now: float) -> None:
         """Withdraw a report that is out of date, such as one of the process before a restart."""
@@ -398,6 +405,10 @@ class Epoch:
         return joiners
 
     # -- helpers
+
+    def _on_flood(self, now: float) -> None:
+        self._proposer.on_flood(now)
+        self.agreement.on_flood(now)
 
     def _send_batch(self, now: float) -> None:
         alerts = self.batch.take()

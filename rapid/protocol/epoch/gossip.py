@@ -127,6 +127,13 @@ class Gossip:
         """Send diverted entries in one batch."""
         self.send_now(entries, targets, collected=True)
 
+    def send_empty(self, targets: Sequence[Endpoint]) -> None:
+        """Send a batch without entries, which only says that this member still diverts them."""
+        batch = self._new_batch()
+        batch.collected = True
+        for target in targets:
+            self._send(target, batch)
+
     def send_now(
         self, entries: Sequence[GossipEntry], targets: Sequence[Endpoint], *, collected: bool = False
     ) -> None:

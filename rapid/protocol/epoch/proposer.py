@@ -79,7 +79,10 @@ class Proposer:
     @property
     def may_propose(self) -> bool:
         """Whether this voter has not proposed yet, and waits for nothing that is on its way."""
-        return self._agreement.proposal is None and not self._delay.is_running
+        if self._agreement.proposal is not None or self._delay.is_running:
+            return False
+        # it may have only a part of the root's alerts, since a large batch arrives in pieces
+        return bool(self._agreement.proposals) or self._convergecast is None or not self._convergecast.follows
 
     def on_own_alerts(self, alerts: Sequence[Alert], now: float) -> None:
         """Delay the proposal for leaves and updates that other voters may be reporting.
@@ -102,6 +105,11 @@ class Proposer:
             self._delay.stop()
         elif has_news:
             self._delay.due = self._convergecast.delay_proposal(now)
+
+    def on_flood(self, now: float) -> None:
+        """Stop leaving the proposal to the root."""
+        if not self._delay.is_running:
+            self._delay.due = now
 
     def on_alert(self, alert: Alert, now: float) -> None:
         """Handle an alert that the detector has just recorded."""

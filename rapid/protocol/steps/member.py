@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from rapid.detection.alert import Status
 from rapid.overlay.member import Endpoint, Member
 from rapid.protocol import acceptance
 from rapid.protocol.context import ANY_NODE
@@ -251,6 +252,10 @@ def on_restarted(parts: Parts, state: Membership, restarted: Restarted, token: T
 
 def on_gossip(parts: Parts, state: Membership, batch: GossipBatch, token: Token, now: float) -> None:
     state.on_gossip(batch, now)
+    if batch.collected and not batch.proposals and batch.version == state.configuration.version:
+        for alert in batch.alerts:  # the root needs this member's report too
+            if alert.status is Status.DOWN:
+                parts.monitor.check(alert.subject.endpoint, now)
 
 
 def on_decided(parts: Parts, state: Membership, decided: Decided, token: Token, now: float) -> None:

@@ -12,6 +12,7 @@ from rapid.protocol.outputs import (
     Discover,
     Event,
     Evicted,
+    Flooded,
     HealthCheckRequest,
     Installed,
     JoinFailed,
@@ -322,7 +323,7 @@ class Executor:
 
     def _notify(self, process: Process, event: Event) -> None:
         """Report an event to the application of a process."""
-        if isinstance(event, Rejected):
+        if isinstance(event, Rejected | Flooded):
             return
         self._trace.add_change("event", process, event)
         if isinstance(event, Installed):

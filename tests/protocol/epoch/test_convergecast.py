@@ -17,6 +17,7 @@ from rapid.protocol.epoch.agreement import hold_up
 from rapid.protocol.epoch.convergecast import find_parent, find_root
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Decided, GossipBatch
+from rapid.protocol.outputs import Send
 from rapid.settings import Settings
 from rapid.simulation.scenarios import sample_running, stable_cluster
 from tests.detection.monitor_harness import queue_up
@@ -30,6 +31,7 @@ VIEW = Configuration.of(
     10,
 )
 ROOT = VIEW.voters[0]
+DEPUTY = VIEW.observers(ROOT)[0]
 ALL_RINGS = (1 << 10) - 1
 
 
@@ -119,6 +121,7 @@ class Proband:
         self.parent = parent_of(VIEW, self.me)
         self.others = [one for one in VIEW.voters[1:] if one != self.me and one not in self.subjects]
         self.peer = self.others.pop()
+        self.events = []
 
     def receive(self, now, *, sender=None, collected=True, **entries):
         batch = GossipBatch(
@@ -131,8 +134,16 @@ class Proband:
         sent = []
         while (now := self.epoch.due) <= until:
             self.epoch.wake(now)
-            sent += [(round(now, 6), send.to, send.message) for send in self.context.outbox.drain()]
+            for output in self.context.outbox.drain():
+                if isinstance(output, Send):
+                    sent.append((round(now, 6), output.to, output.message))
+                else:
+                    self.events.append(output.event)
         return sent
+
+    def floods_at(self, until):
+        """Return when the member begins to flood, or None if it does not until then."""
+        return next((at for at, _, batch in self.run(until) if not batch.collected), None)
 
 
 def down(endpoint, rings=1):
@@ -194,11 +205,11 @@ def test_a_proposal_spreads_with_its_own_alerts_and_the_rest_goes_to_the_parent(
 
 
 def test_a_busy_member_waits_longer_before_it_floods():
-    member = Proband()
+    member = Proband(DEPUTY)
     member.context.delays.watch(60, (), ())
     member.context.delays.on_timer(0.9, 1.0)
     member.receive(1.0, alerts=(down(member.others[0]),))
-    assert [at for at, _, _ in member.run(8.0)][:2] == pytest.approx([1.005, 7.467], abs=0.001)
+    assert member.floods_at(8.0) == pytest.approx(7.467, abs=0.001)
 
 
 def test_queues_that_were_measured_earlier_do_not_hold_up_each_hop():
@@ -218,18 +229,17 @@ def test_an_unstable_subject_gets_more_time_while_its_reports_may_be_queued(queu
 
 
 def test_queues_that_build_up_during_the_wait_postpone_the_flood():
-    member = Proband()
+    member = Proband(DEPUTY)
     member.context.delays.watch(60, (), ())
     member.receive(1.0, alerts=(down(member.others[0]),))
     member.run(2.0)
     queue_up(member.context.delays, 1.0, 2.0)
-    assert member.run(27.9) == []
-    assert member.run(28.1)
+    assert member.floods_at(28.1) == 28.0
 
 
 @pytest.mark.parametrize(("proposed", "flooded"), [(None, 3.0), (2.5, 4.5)])
 def test_all_entries_are_flooded_when_a_phase_takes_too_long(proposed, flooded):
-    member = Proband()
+    member = Proband(DEPUTY)
     assert (member.epoch.collecting, member.epoch.due) == (False, inf)
     member.receive(1.0, alerts=(down(member.others[0]),))
     member.run(2.0)
@@ -283,9 +293,10 @@ def test_the_root_waits_for_further_failures():
     assert root.epoch.agreement.proposal.size == 2
 
 
-def test_another_member_that_has_enough_reports_leaves_the_proposal_to_the_root_at_first():
-    member = Proband()
-    assert proposed_at(member, [(1.0, down(member.others[0], ALL_RINGS))]) == 1.5
+def test_another_member_that_has_enough_reports_leaves_the_proposal_to_the_root_until_the_flood():
+    member = Proband(DEPUTY)
+    member.receive(1.0, alerts=(down(member.others[0], ALL_RINGS),))
+    assert min(at for at, _, batch in member.run(3.1) if batch.proposals) == 3.0
 
 
 @pytest.mark.parametrize(("has_stray_report", "proposed"), [(False, 1.1), (True, 1.5)])
@@ -294,12 +305,6 @@ def test_a_busy_root_waits_longer_only_for_a_failure_of_which_it_has_few_reports
     root.context.delays.lag = lambda now: 0.05
     strays = [(1.0, down(root.others[1]))] * has_stray_report
     assert proposed_at(root, [*strays, (1.0, down(root.others[0], ALL_RINGS))]) == proposed
-
-
-def test_a_busy_member_leaves_the_root_more_time_for_its_proposal():
-    member = Proband()
-    member.context.delays.lag = lambda now: 0.025
-    assert proposed_at(member, [(1.0, down(member.others[0], ALL_RINGS))]) == 1.9
 
 
 def test_a_stream_of_alerts_delays_the_root_for_one_batch_at_most():
@@ -314,7 +319,7 @@ def test_the_first_coordinator_leaves_time_for_the_flood_before_a_classic_round(
     sent = [(now, batch) for now, _, batch in root.run(10.0) if isinstance(batch, GossipBatch)]
     flooded = min(now for now, batch in sent if not batch.collected)
     prepared = min(now for now, batch in sent if batch.prepares)
-    assert prepared - flooded == pytest.approx(settings.fast_round_timeout, abs=0.1)
+    assert 0 <= prepared - flooded - settings.fast_round_timeout <= settings.coordinator_stagger
 
 
 def test_while_leases_wait_for_the_decision_missing_votes_are_flooded_soon():

@@ -156,6 +156,7 @@ def test_in_a_large_cluster_a_member_leaves_the_hurried_cut_to_the_root_at_first
     alone.hears(0.0, alerts=(alone.down(3, ALL >> 5), update(alone)), collected=True)
     alone.run(QUIET + LAN.fast_round_timeout - 0.01)
     assert not alone.epoch.detector.is_hurried
+    alone.hears(QUIET + LAN.fast_round_timeout, alerts=(update(alone),))  # the root's observers flood
     alone.run(QUIET + 3 * LAN.fast_round_timeout)
     assert alone.epoch.detector.is_hurried
 

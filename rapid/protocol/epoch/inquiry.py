@@ -1,0 +1,59 @@
+"""The root's requests for the reports that it lacks; see :class:`Convergecast`."""
+
+from __future__ import annotations
+
+from math import inf
+
+from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.cut_detector import CutDetector
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.member import Endpoint
+from rapid.protocol.context import Context
+
+LIMIT = 128
+"""The most requests in one epoch. Each may need a connection, so a mass failure is left to the flood."""
+
+
+class Inquiry:
+    """Asks each observer of a failing member once, if its report has not arrived with the others.
+
+    The request is another observer's alert. Its receiver probes the subject at once, and judges it as always.
+    ``due`` is the next time to call :meth:`list_requests`.
+    """
+
+    def __init__(self, context: Context, configuration: Configuration, detector: CutDetector) -> None:
+        self._context = context
+        self._configuration = configuration
+        self._detector = detector
+        self._alerts: dict[Endpoint, Alert] = {}
+        """The latest alert about each subject."""
+        self._asked: set[Endpoint] = set()
+        """The subjects whose observers were asked."""
+        self._room = LIMIT
+        self.due: float = inf
+
+    def on_alert(self, alert: Alert, now: float) -> None:
+        """Record a new alert. The other observers get the time of one batch for theirs."""
+        if alert.status is Status.DOWN and (subject := alert.subject.endpoint) not in self._asked:
+            self._alerts[subject] = alert
+            context = self._context
+            self.due = min(self.due, now + context.settings.batch_max_delay + context.delays.lag(now))
+
+    def list_requests(self) -> dict[Endpoint, list[Alert]]:
+        """Return the observers to ask now, each with an alert about the subjects in question."""
+        detector = self._detector
+        failing, skipped = set(detector.failing), {self._context.me, *detector.reported}
+        requests: dict[Endpoint, list[Alert]] = {}
+        for subject, alert in self._alerts.items():
+            # a few reports of silence are more often the fault of their observers
+            is_credible = subject in failing or alert.reason is AlertReason.REFUSED
+            if not is_credible or detector.is_stable(alert.subject):
+                continue
+            self._asked.add(subject)
+            heard = skipped.union(detector.list_reporters([subject]))
+            for observer in dict.fromkeys(self._configuration.observers(subject)):
+                if self._room and observer not in heard:
+                    self._room -= 1
+                    requests.setdefault(observer, []).append(alert)
+        self._alerts = {}
+        return requests

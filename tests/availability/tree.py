@@ -1,0 +1,91 @@
+"""Stories in which the tree of a large cluster loses entries, or gets them late."""
+
+from __future__ import annotations
+
+from functools import partial
+from random import Random
+
+from rapid import Settings
+from rapid.simulation import ANY, Link, Uniform, World
+from tests.availability.membership import form, kill
+from tests.availability.weak_spots import measure
+
+SIZE = 40
+
+
+def count_floods(world, members, faulty, strike):
+    """Add to the usual figures how many members have flooded. The root is never among the faulty."""
+    before, root = world.stats()["gossip_floods"], world.newest.voters[0]
+    figures = measure(world, sorted(members, key=lambda one: one != root), faulty, None, strike)
+    return figures | {"floods": world.stats()["gossip_floods"] - before}
+
+
+def fail_streams(seed):
+    """Half of the root's observers cannot connect to it, so their branches lose reports and votes."""
+
+    def strike(world, victims, others):
+        root = world.newest.voters[0]
+        world.link(world.newest.observers(root)[:5], root, Link(connects=False))
+        world.after(1.5, world.heal)
+        kill(world, victims, others)
+
+    return count_floods(*form(SIZE, seed), 2, strike)
+
+
+def stall_parents(seed):
+    """Two observers of the root stall while a member leaves."""
+
+    def strike(world, victims, others):
+        view = world.newest
+        parents = [one for one in view.observers(view.voters[0]) if one in others]
+        world.pause([one for one in parents if one not in view.observers(victims[0])][:2], 2.8)
+        world.leave(victims)
+
+    return count_floods(*form(SIZE, seed), 1, strike)
+
+
+def hide_kill(seed):
+    """Half of the observers have no connection to the victim, and their next probes are far off."""
+
+    def strike(world, victims, others):
+        world.black_hole(victims, world.newest.observers(victims[0])[:5], both=False)
+        kill(world, victims, others)
+        world.heal()
+
+    return count_floods(*form(SIZE, seed, settings=Settings(probe_interval=10.0)), 1, strike)
+
+
+def hurry_one(seed):
+    """One member has a tenth of the others' patience, as on the only idle host of a busy cluster."""
+    world, hasty = World(seed=seed, trace_limit=0), Settings(fast_round_timeout=0.1)
+    addresses = [f"m{host}:7400" for host in Random(seed).sample(range(1000), SIZE)]
+    members = [world.add(one, settings=hasty if one == addresses[1] else None) for one in addresses]
+    world.start()
+    world.expect_agreement(within=60.0)
+    world.link(ANY, ANY, Link(latency=Uniform(0.08, 0.1)))
+    world.run(7.0)
+    return count_floods(world, members, 2, kill)
+
+
+def join_wave(running, joiners, seed):
+    """Return as ``stayed`` how long the last joiner stays outside. The members' speeds differ."""
+    world = World(seed=seed, trace_limit=0)
+    members = world.add_members(running)
+    world.start()
+    world.expect_agreement(within=60.0)
+    for member in world.rng.sample(members[1:], running // 5):
+        world.slow(member, world.rng.uniform(0.0, 0.02))
+    version, before = world.newest.version, world.stats()["gossip_floods"]
+    world.start([world.add(f"joiner{number}:7400", seeds=members[:1]) for number in range(joiners)], over=2.0)
+    stayed = world.expect_agreement(within=60.0)
+    floods = world.stats()["gossip_floods"] - before
+    return {"stayed": stayed, "views": world.newest.version - version, "floods": floods}
+
+
+STORIES = {
+    "streams to the root fail": fail_streams,
+    "parents in the tree stall": stall_parents,
+    "half of the observers miss a kill": hide_kill,
+    "one of 40 is impatient": hurry_one,
+    "90 join 30": partial(join_wave, 30, 90),
+}

@@ -1,0 +1,128 @@
+"""The tree repairs itself, and the cluster floods only when the change has stopped advancing."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from rapid.consensus.statements import FAST, Vote
+from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.overlay.cut import Cut
+from rapid.overlay.member import Endpoint, Member, NodeId
+from rapid.protocol.epoch import inquiry
+from rapid.protocol.outputs import Flooded
+from tests.availability import tree
+from tests.protocol.epoch.test_convergecast import ALL_RINGS, DEPUTY, ROOT, VIEW, Proband, down, leaving
+
+
+def refused(endpoint, rings=1):
+    return down(endpoint, rings)._replace(reason=AlertReason.REFUSED)
+
+
+@pytest.mark.parametrize("story", [tree.fail_streams, tree.hide_kill, tree.hurry_one])
+def test_members_are_removed_in_one_view_without_a_flood(story):
+    figures = story(1)
+    assert (figures["views"], figures["floods"], figures["evictions"]) == (1, 0, 0)
+    assert figures["stayed"] < 3
+
+
+@pytest.mark.verify
+def test_1500_join_a_running_cluster_of_500():
+    assert tree.join_wave(500, 1500, 0)["stayed"] < 30
+
+
+def test_entries_of_a_failed_stream_take_one_detour_after_another():
+    member = Proband()
+    member.receive(1.0, alerts=(alert := down(member.others[0]),))
+    member.run(1.1)
+    member.epoch.on_send_failed(member.others[1], 1.1)
+    tried = [member.parent]
+    for now in 1.2, 1.4:
+        member.epoch.on_send_failed(tried[-1], now)
+        [(at, to, batch)] = member.run(now + 0.15)
+        assert (at, batch.alerts, batch.collected) == (pytest.approx(now + 0.1), (alert,), True)
+        assert to in set(member.subjects).difference(tried)
+        tried.append(to)
+    assert member.context.stats["gossip_detours"] == 2
+
+
+def test_a_member_far_from_the_root_repairs_ever_more_rarely_and_floods_last():
+    member = Proband()
+    member.receive(1.0, alerts=(down(member.others[0]),))
+    assert [at for at, _, _ in member.run(24.9)] == [1.005, 2, 3, 5, 8, 12, 17, 23]
+    assert member.floods_at(30.0) == 25.0
+
+
+def test_an_observer_of_the_root_waits_while_the_root_does():
+    member = Proband(DEPUTY)
+    member.receive(1.0, alerts=(down(member.others[0]),))
+    for now in 2.0, 3.0, 4.0:
+        assert member.floods_at(now) is None
+        member.receive(now, sender=ROOT)
+    member.receive(4.5)
+    assert member.floods_at(10.0) == 6.0
+    assert member.events == [Flooded("silent_root", VIEW.version)]
+    assert member.context.stats["flood_causes:silent_root"] == 1
+
+
+def test_the_root_waits_while_votes_arrive_and_tells_its_observers():
+    root = Proband(ROOT)
+    root.receive(1.0, alerts=(leaving(root.others[0]),))
+    sent = root.run(2.5)
+    root.receive(2.5, votes=(Vote(FAST, root.epoch.agreement.proposal.digest, 2),))
+    sent += root.run(4.4)
+    told = {(at, to) for at, to, batch in sent if batch.collected and not batch.alerts}
+    assert told == {(at, observer) for at in (2, 3, 4) for observer in VIEW.observers(ROOT)}
+    assert root.floods_at(5.0) == 4.5
+    assert root.events == [Flooded("missing_votes", VIEW.version)]
+
+
+@pytest.mark.parametrize(("report", "flooded"), [(refused, 4.5), (down, 3.0)])
+def test_the_root_waits_while_refusals_are_reported(report, flooded):
+    root = Proband(ROOT)
+    for now, subject in zip((1.0, 2.5), root.others, strict=False):
+        root.run(now)
+        root.receive(now, alerts=(report(subject),))
+    assert root.floods_at(5.0) == flooded
+    assert root.events == [Flooded("missing_reports", VIEW.version)]
+
+
+@pytest.mark.parametrize(("report", "count", "asks"), [(refused, 1, True), (down, 1, False), (down, 4, True)])
+def test_the_root_asks_the_observers_whose_reports_it_lacks_once(report, count, asks):
+    root = Proband(ROOT)
+    observers = VIEW.observers(subject := root.others[0])
+    root.receive(1.0, alerts=(alert := report(subject, (1 << count) - 1),))
+    lacking = set(observers[count:]).difference(observers[:count]) if asks else ()
+    asked = [(at, to, batch.alerts) for at, to, batch in root.run(1.9)]
+    assert sorted(asked) == sorted((1.5, observer, (alert,)) for observer in lacking)
+    assert root.context.stats["reports_requested"] == len(lacking)
+    root.receive(1.9, alerts=(report(subject, 1 << 9),))
+    assert not any(batch.alerts for _, _, batch in root.run(2.9))
+
+
+def test_the_root_asks_a_limited_number():
+    root = Proband(ROOT)
+    root.receive(1.0, alerts=tuple(map(refused, root.others[:30])))
+    assert sum(len(batch.alerts) for _, _, batch in root.run(1.9)) == inquiry.LIMIT
+
+
+def test_an_observer_that_is_asked_for_a_report_on_its_way_sends_it_again():
+    member = Proband()
+    member.receive(1.0, alerts=(alert := down(member.others[0]),))
+    member.run(1.5)
+    member.receive(1.5, sender=ROOT, alerts=(alert,))
+    assert [(at, batch.alerts) for at, _, batch in member.run(1.9)] == [(1.6, (alert,))]
+
+
+def test_a_wave_of_joiners_that_arrives_in_slow_pieces_gets_one_proposal():
+    joiners = [Member(Endpoint("joiner", port), NodeId.draw(Random(1000 + port))) for port in range(1, 9)]
+    alerts = tuple(Alert(None, joiner, Status.UP, ALL_RINGS) for joiner in joiners)
+    member, cut = Proband(), Cut.of(joined=joiners)
+    member.receive(1.0, alerts=alerts[:5])
+    member.run(4.0)
+    member.receive(4.0, alerts=alerts[5:])
+    member.receive(4.0, proposals=(cut,))
+    assert member.floods_at(12.0) is None
+    assert member.epoch.agreement.proposal == cut
+    assert not member.context.stats["classic_rounds"]
