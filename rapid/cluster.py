@@ -114,8 +114,8 @@ class Cluster(Lifetime):
             ``cluster_name`` and ``settings.k``. Never restore an older copy: the member could contradict its
             earlier votes.
         leave_at_sigterm: Whether this member leaves at a SIGTERM that the program neither handles nor
-            ignores. The signal then ends the process, after ``settings.lease`` and ``settings.exit_timeout``
-            at the latest. A call that holds the GIL delays both until it returns; with False, the process
+            ignores. The signal then ends the process; see ``settings.exit_timeout``.
+            A call that holds the GIL delays both until it returns; with False, the process
             ends at once.
         self_check: A function without arguments that returns whether this process can do its work, or a
             :class:`SelfCheck` with other timing. While it fails, the member is *sick*: it keeps its vote, but

@@ -152,12 +152,12 @@ class Settings:
     that has joined less than four intervals ago still moves to a cluster that outranks its own."""
     leave_timeout: float = 5.0
     """Seconds that a leaving member waits for its singletons to end, and then for the others to agree. A
-    longer timeout makes it less likely that they have to detect a failure instead, and delays the end of the
-    process. A hand-off of exclusive work adds its ``handoff_timeout``."""
+    hand-off of exclusive work adds its ``handoff_timeout``. Unless you set this, a voter stays up to four
+    times as long while the others may need its vote. A short limit of your own can cost them the quorum."""
     exit_timeout: float = 2.0
-    """Seconds that leaving may take in urgent cases: when the process exits while it is still a member,
-    when a cancellation, Ctrl-C or SystemExit ends the context, and after a failed start. A shorter timeout
-    ends the process sooner, and the others may have to detect a failure."""
+    """Seconds that leaving may take in urgent cases: at SIGTERM, which adds one ``lease``, at the exit of the
+    process, when an exception or a cancellation ends the context, and after a failed start. Unless you set
+    this, a slow hand-off, a lease or a needed vote can extend it, as far as ``leave_timeout`` allows."""
     lease: float = 2.0
     """Seconds for which a member may continue exclusive work without hearing from a majority. When it
     fails, the next owner begins 1.1 leases after its removal. A shorter lease speeds up this failover, and

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from typing import TYPE_CHECKING, Self, cast
 
 from rapid.blocking.member import Cluster, unwrap
@@ -34,8 +34,13 @@ class locks:  # noqa: N801 - it reads like a function: with blocking.locks(...)
         return self
 
     def __exit__(self, *exception: object) -> None:
-        if self._service.services.is_mine:  # a forked child has nothing to end
-            wait_for_result(self._service.retire())
+        from rapid.work.job import PATIENCE  # loaded with the service
+
+        services = self._service.services
+        if services.is_mine:  # a forked child has nothing to end
+            # the service warns of a holder that hangs, and keeps its lock
+            with suppress(TimeoutError):
+                wait_for_result(self._service.retire(), services.settings.lease + PATIENCE)
 
     def hold(
         self, name: str, *, timeout: Duration | None = None, limit: int = 1

@@ -47,7 +47,11 @@ class ThreadBlock:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Have all calls end, and wait until they have. Nothing happens in a forked child."""
-        failure = self._block.exit() if self._services.is_mine else None
+        try:
+            failure = self._block.exit() if self._services.is_mine else None
+        except (KeyboardInterrupt, SystemExit):
+            self._services.lease.hurried = isinstance(error, KeyboardInterrupt | SystemExit)
+            raise
         if failure is not None and error is None:
             raise failure
 

@@ -40,7 +40,7 @@ def lifespan(make: Callable[[], Cluster]) -> Callable[[Any], AbstractAsyncContex
 
     The server accepts requests once :meth:`rapid.Cluster.start` has returned. An error there makes its start
     fail, and so does SIGTERM or SIGINT during the join. The server ends when the others have agreed on the
-    departure, or after ``settings.leave_timeout`` seconds.
+    departure, or when the leave times out.
 
     Args:
         make: Returns the :class:`rapid.Cluster`, which must not be started. It is called in the serving

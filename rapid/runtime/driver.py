@@ -186,9 +186,9 @@ class Driver:
         """Pass ``step(node, now)`` to the node as one input. Thread-safe."""
         self.call(lambda: self._turn(step))
 
-    def leave(self) -> None:
+    def leave(self, timeout: float, limit: float) -> None:
         """Make the node leave; it reports ``Left`` when it has finished. Thread-safe."""
-        self.call(self._leave)
+        self.call(lambda: self._leave(timeout, max(0.0, limit)))
 
     def stop(self, within: float = 0.0) -> Future[None]:
         """Stop after ``within`` seconds, by default at once. The future is done when the port is free.
@@ -368,11 +368,11 @@ class Driver:
         else:
             self._look_up(lambda core, seeds, now: core.on_discovered(seeds, now))
 
-    def _leave(self) -> None:
+    def _leave(self, timeout: float, limit: float) -> None:
         if self._discovering is not None:
             # a leaving member does not look for a cluster
             self._discovering.cancel()
-        self._turn(lambda core, now: core.leave(now))
+        self._turn(lambda core, now: core.leave(now, timeout, limit))
 
     def _stop(self, within: float) -> None:
         if within <= 0:

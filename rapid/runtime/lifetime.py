@@ -25,6 +25,7 @@ from rapid.overlay.member import (
 from rapid.runtime import sigterm
 from rapid.runtime.causes import explain_error
 from rapid.runtime.feed import Feed
+from rapid.runtime.leave_budget import NOT_LEFT, Budget, report_failed_leave
 from rapid.runtime.loading import loaded
 from rapid.runtime.member_services import MemberServices
 from rapid.runtime.options import Options
@@ -42,6 +43,9 @@ BIND_TIMEOUT = 30.0
 """Seconds that binding the address may take, which includes resolving a name."""
 CLOSE_TIMEOUT = 5.0
 """Seconds that a member may take to free its port."""
+LAST_STEPS = 0.1
+"""Seconds that cancelled singletons get when the hand-off has used up their time."""
+_INTERRUPTED = "a signal or a cancellation has interrupted the leave"
 _ORDINARY = (asyncio.CancelledError, KeyboardInterrupt, SystemExit)
 """Exceptions that end a block in the ordinary way, without a failure."""
 
@@ -55,6 +59,8 @@ class Lifetime:
 
     _run: MemberRun | None = None
     """The running member, from :meth:`bind` on."""
+    _budget = Budget()
+    """The time for :meth:`leave`. An exception that ends the context shortens it."""
     _has_own_loop = True
     """Whether the event loop of :meth:`start` belongs to the application, and outlasts the call."""
 
@@ -77,8 +83,8 @@ class Lifetime:
     ) -> None:
         """Leave and close.
 
-        After an exception or a cancellation this member leaves within ``settings.exit_timeout``, and what was
-        raised goes on. A second cancellation closes at once.
+        After an exception or a cancellation this member leaves with the budget of ``settings.exit_timeout``,
+        and the exception propagates. A second cancellation closes at once.
         Nothing is done in a child that was forked inside of the block.
 
         A member with ``state`` is only closed, however the block ends, and stays a member: call :meth:`leave`
@@ -92,23 +98,23 @@ class Lifetime:
             if self._run is not None:
                 self._run.retire()
             return
-        timeout = self._options.settings.exit_timeout
         try:
             if self._options.state is not None and not self._feed.departs:
                 if error is None or isinstance(error, _ORDINARY):
                     # the next process with this state may begin at once where this one was
-                    await self._end_singletons(timeout)
+                    await self._end_singletons(self._options.settings.exit_timeout)
                     await self._abandon()
-            elif error is None:
+            elif error is None or self._run is None:
                 await self.leave()
-            elif not (self._run and self._run.lease.hurried):
+            elif self._run.lease.hurried and _is_repeated(error):
+                self._run.leave_problem = _INTERRUPTED
+            else:
+                self._budget = self._run.exit_budget
                 with suppress(StateError):  # a member that has failed must not hide the block's exception
-                    async with asyncio.timeout(timeout):
-                        await self.leave()
-        except (LeaveTimeout, TimeoutError) as late:
+                    await self.leave()
+        except LeaveTimeout as late:
             # an unfinished departure does not turn the end of the block into an error
-            reason = str(late) or f"not within {timeout:.1f} s"
-            log.warning("the departure was not agreed on in time", reason=reason)
+            report_failed_leave(str(late).removesuffix(f"; {NOT_LEFT}"))
         finally:
             await self.close()
 
@@ -200,25 +206,21 @@ class Lifetime:
             await self._abandon()
             return
         before, self._feed.departs = self._feed.status, True
-        timeout = self._options.settings.leave_timeout
-        agreed = False
+        budget, now = self._budget, asyncio.get_running_loop().time
+        began, agreed, run.leave_problem = now(), False, _INTERRUPTED
         try:
-            await self._hand_off(run.lease)
-            await self._end_singletons(timeout)
+            await self._hand_off(run.lease, budget.handoff)
+            rest = max(budget.handoff - (now() - began), LAST_STEPS)
+            await self._end_singletons(min(rest, self._options.settings.leave_timeout))
+            budget = budget.spend(now() - began)
             with suppress(TimeoutError):
-                async with asyncio.timeout(timeout + 1.0):
-                    agreed = await asyncio.wrap_future(run.leave())
-            still_works = any(block.offer is not None for block in run.lease.blocks)
+                async with asyncio.timeout(min(budget.limit, run.longest_leave) + 1.0):
+                    agreed = await asyncio.wrap_future(run.leave(budget))
+            problem, run.leave_problem = run.explain_failed_leave(now() - began), None
         finally:
             await self.close()
         if not agreed:
-            raise LeaveTimeout(
-                "exclusive work has not ended in time, so this member could not leave; it is closed"
-                if still_works
-                else explain_error(
-                    f"the others did not agree to remove this member within {timeout} s; it is closed", before
-                )
-            )
+            raise LeaveTimeout(f"{explain_error(problem, before)}; {NOT_LEFT}")
 
     async def close(self) -> None:
         """Stop at once."""
@@ -244,9 +246,7 @@ class Lifetime:
         """Close. A member without ``state`` first leaves the cluster, which may have accepted it already."""
         try:
             if self._run is not None and not self._services.is_closing:
-                await self._wait_for_end(
-                    self._run.retire(), self._options.settings.exit_timeout + CLOSE_TIMEOUT
-                )
+                await self._wait_for_end(self._run.retire(), self._run.exit_timeout + CLOSE_TIMEOUT)
         finally:
             await self.close()
 
@@ -261,13 +261,16 @@ class Lifetime:
         if (logged := flushed()) is not None:
             await asyncio.wait([asyncio.wrap_future(logged)], timeout=FLUSH_TIMEOUT)
 
-    async def _hand_off(self, lease: LeaseClient) -> None:
-        """Wait until all blocks of exclusive work have passed their items to other members."""
+    async def _hand_off(self, lease: LeaseClient, within: float) -> None:
+        """Wait until all blocks of exclusive work have passed their items on, and cancel what is late."""
         offers = {block: offer for block in lease.blocks if (offer := block.offer) is not None}
         if offers:
             longest = max(offer.handoff for offer in offers.values()) + 2 * lease.durations.longest
             retired = [asyncio.wrap_future(block.retire()) for block in offers]
-            await asyncio.wait(retired, timeout=self._options.settings.leave_timeout + longest)
+            await asyncio.wait(retired, timeout=min(within, self._options.settings.leave_timeout + longest))
+            for block, ended in zip(offers, retired, strict=True):
+                if not ended.done():
+                    block.cancel_work()
 
     async def _end_singletons(self, within: float) -> None:
         """End the singletons of this member before another member becomes the leader."""
@@ -283,6 +286,12 @@ class Lifetime:
         if view is None:
             return "joining did not finish in time"
         return f"the view holds {view.size} of the {self._options.bootstrap_expect} processes expected"
+
+
+def _is_repeated(error: BaseException) -> bool:
+    """Return whether an error may stem from a second signal, given that a hand-off was interrupted."""
+    task = asyncio.current_task()
+    return isinstance(error, KeyboardInterrupt | SystemExit) or (task is not None and task.cancelling() > 1)
 
 
 async def _await_view(run: MemberRun, limit: float | None) -> View:

@@ -27,6 +27,7 @@ from rapid.overlay.member import (
 from rapid.protocol.events import NetworkQuality, VotersMissing
 from rapid.protocol.join.join_timer import is_bootstrapped
 from rapid.protocol.lease.offers import IDLE
+from rapid.protocol.leave_procedure import longest_leave
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import (
     Event,
@@ -45,6 +46,7 @@ from rapid.runtime.driver import Driver
 from rapid.runtime.event_log import Lifecycle
 from rapid.runtime.farewells import Farewells
 from rapid.runtime.feed import Feed
+from rapid.runtime.leave_budget import Budget, report_failed_leave
 from rapid.runtime.member_report import encode_report
 from rapid.runtime.options import Options
 from rapid.runtime.services.clock import wall_clock_origin
@@ -88,8 +90,13 @@ class MemberRun:
     def __init__(self, feed: Feed, options: Options, services: Services) -> None:
         self._feed = feed
         self._services = services
-        self.exit_timeout = options.settings.exit_timeout
+        self._settings = options.settings
+        self.longest_leave = longest_leave(options.settings)
+        self.exit_budget = Budget.for_exit(options.settings, self.longest_leave)
+        self.exit_timeout = self.exit_budget.limit
         """Seconds that :meth:`retire` may take."""
+        self.leave_problem: str | None = None
+        """What to report if this member ends while it is in the view; None unless it should have left."""
         self._durable = options.state is not None
         self._translator = ChangeTranslator()
         self._lifecycle = Lifecycle(options.witness_wait)
@@ -213,31 +220,44 @@ class MemberRun:
         assert node is not None, "bind() comes first"
         self._driver.call_node(lambda _, now: action(node, now))
 
-    def leave(self) -> Future[bool]:
-        """Leave the cluster. The future tells whether the other members agreed."""
-        self.farewells.send(self._driver.leave)
+    def leave(self, budget: Budget) -> Future[bool]:
+        """Take the last steps of every way out: send the farewells, outlast the lease, and ask to be removed.
+
+        The future tells whether the other members agreed.
+        """
+        ends_at = self.lease.clock() + budget.limit
+        self.farewells.send(lambda: self._driver.leave(budget.timeout, ends_at - self.lease.clock()))
         return self._left
 
-    def retire(self) -> Future[None]:
-        """End because the process ends. A member with a state file stops at once and stays a member.
+    def explain_failed_leave(self, seconds: float) -> str:
+        """Return why the others have not agreed by now."""
+        if self.lease.until > self.lease.clock():
+            return "exclusive work has not ended in time, so this member could not leave; it is closed"
+        return f"the others did not agree to remove this member within {seconds:.1f} s; it is closed"
 
-        Any other leaves, and stops as soon as the others have agreed, or after ``exit_timeout``. The future
-        is done when the port is free.
+    def retire(self, budget: Budget | None = None) -> Future[None]:
+        """End without a hand-off, as the process does. A member with a state file stops at once.
+
+        Any other leaves first. The future is done when the port is free.
         """
-        self._driver.call(self._retire)
+        budget = budget or self.exit_budget
+        self._driver.call(partial(self._retire, budget))
         self._left.add_done_callback(lambda _: self._driver.stop())
-        return self._driver.stop(self.exit_timeout if self.is_bound else 0.0)
+        return self._driver.stop(budget.limit if self.is_bound else 0.0)
 
     @property
     def departure_timeout(self) -> float:
         """Seconds that :meth:`depart` may take."""
-        return self.exit_timeout + (self.lease.durations.longest if self.lease.is_wanted else 0.0)
+        return self._plan_departure().limit
 
     def depart(self) -> Future[None]:
         """As :meth:`retire`, for a program that is halted: the request waits until its lease has ended."""
         self.lease.runs_out = True
-        self._driver.stop(self.departure_timeout)  # the first limit counts
-        return self.retire()
+        return self.retire(self._plan_departure())
+
+    def _plan_departure(self) -> Budget:
+        lease = self.lease.durations.longest if self.lease.is_wanted else 0.0
+        return Budget.for_exit(self._settings, self.longest_leave, lease)
 
     def stop(self) -> Future[None]:
         """Stop at once. The future is done when the port is free."""
@@ -296,12 +316,13 @@ class MemberRun:
 
     # on the driver's thread
 
-    def _retire(self) -> None:
+    def _retire(self, budget: Budget) -> None:
         node = self._node
         if self._durable and not (node is not None and node.is_leaving):
             self._driver.stop()
         else:
-            self.leave()
+            self.leave_problem = "the others had not agreed to remove this member when it had to end"
+            self.leave(budget)
 
     def _handle_event(self, event: Event) -> None:
         if self._failed:
@@ -442,7 +463,7 @@ class MemberRun:
         self._failed = True
         fail(self._joined, JoinError(explain_join(reason, self._driver.seed_errors())))
         if leaving:
-            self._driver.stop(self.exit_timeout)
+            self._driver.stop(self._settings.exit_timeout)
         elif was_member:
             self._end()
         else:
@@ -460,6 +481,9 @@ class MemberRun:
         return self._driver.count("failure_detectors_replaced") == 1
 
     def _handle_end(self, error: BaseException | None) -> None:
+        is_in_view = (mine := self.configuration) is not None and self.endpoint in mine and not mine.is_single
+        if self.leave_problem is not None and is_in_view and not (self._left.done() and self._left.result()):
+            report_failed_leave(self.leave_problem)
         process_exit.unregister(self)
         self._watchdog.stop()
         if self._checker is not None:

@@ -24,6 +24,7 @@ class Retiring(Protocol):
     @property
     def exit_timeout(self) -> float: ...
     def retire(self) -> Future[None]: ...
+    def stop(self) -> Future[None]: ...
     def __str__(self) -> str: ...
 
 
@@ -56,11 +57,14 @@ def retire_all() -> None:
     sigterm.await_end()
     members = list(_members)
     _members.clear()
-    wait_for_all(
-        [member.retire() for member in members],
-        timeout=max((member.exit_timeout for member in members), default=0.0) + MARGIN,
-    )
-    flush()
+    try:
+        wait_for_all(
+            [member.retire() for member in members],
+            timeout=max((member.exit_timeout for member in members), default=0.0) + MARGIN,
+        )
+    finally:
+        wait_for_all([member.stop() for member in members], MARGIN)  # after Ctrl-C, they log what it costs
+        flush()
     for member in members:
         warnings.warn(
             f"{member} was not closed before the process ended, so it was closed at exit: use `async with`,"

@@ -23,7 +23,7 @@ from types import FrameType, SimpleNamespace
 from typing import Any, NoReturn, Protocol
 
 from rapid.concurrency.green import has_green_threads, is_main_thread
-from rapid.concurrency.originals import RLock, sleep, system
+from rapid.concurrency.originals import RLock, monotonic, sleep, system
 from rapid.concurrency.threads import start_thread, start_timer
 from rapid.concurrency.waiting import Event, wait_for_all
 from rapid.log import flush, log
@@ -35,6 +35,8 @@ PING_TIMEOUT = 0.5
 PING_INTERVAL = 0.02
 MARGIN = 3.0
 """Seconds for the log's last lines, after which the process exits in any case."""
+DUPLICATE_WINDOW = 0.75
+"""Seconds within which another SIGTERM is the same request: parents forward what their group got."""
 STATUS = 128 + SIGTERM
 """The exit status where the signal cannot end the process: what a shell would report for it."""
 
@@ -53,6 +55,7 @@ class Leaver(Protocol):
     @property
     def departure_timeout(self) -> float: ...
     def depart(self) -> Future[None]: ...
+    def stop(self) -> Future[None]: ...
     def call(self, function: Callable[[], object]) -> None: ...
 
 
@@ -97,7 +100,7 @@ class _Watch:
 
     def _wait(self) -> None:
         if system.read(self.reader, 1) != b"\0":
-            _leave_and_end()
+            _leave_and_end(self.reader)
 
 
 _members: dict[Leaver, None] = {}
@@ -239,7 +242,18 @@ def _halt(number: int, frame: FrameType | None) -> None:
     _end()
 
 
-def _leave_and_end() -> NoReturn:
+def _end_at_second_signal(reader: int) -> NoReturn:
+    counts_from = monotonic() + DUPLICATE_WINDOW
+    # the handler in C writes a traceback; the one in Python may write its mark long after the signal
+    while not system.read(reader, 4096).strip(b"!") or monotonic() < counts_from:
+        pass
+    for member in _members.copy():
+        member.stop()
+    sleep(PING_TIMEOUT)  # mostly the process ends sooner, after the members have logged why
+    _end()
+
+
+def _leave_and_end(reader: int) -> NoReturn:
     global _is_ending
     _is_ending = True
     try:
@@ -247,7 +261,10 @@ def _leave_and_end() -> NoReturn:
         timeout = max((member.departure_timeout for member in members), default=0.0)
         # the process must end even if this thread gets stuck
         start_timer(timeout + MARGIN, lambda: os._exit(STATUS))
-        wait_for_all([member.depart() for member in members], timeout)
+        ends = [member.depart() for member in members]
+        with suppress(RuntimeError):
+            start_thread(lambda: _end_at_second_signal(reader), "rapid second signal")
+        wait_for_all(ends, timeout + PING_TIMEOUT)
         flush()
     finally:
         _end()

@@ -15,6 +15,9 @@ from rapid.errors import NotExecuted, OutcomeUnknown, StateError
 from rapid.log import log
 from rapid.work.origin import create_call_context
 
+CLOSE_TIMEOUT = 1.0
+"""Seconds that the exit waits for the loop. A function that the block has given up on keeps it open."""
+
 
 class LoopBlock:
     """An asynchronous block that lasts from :meth:`enter` to :meth:`exit`. It has no value."""
@@ -96,17 +99,32 @@ class LoopBlock:
         try:
             run_loop(self._stay_in_block())
         except BaseException as error:
-            if not self._entered.done():
-                self._entered.set_exception(error)
-            else:
-                log.error("a block on threads has failed, and calls nothing any more", exc_info=error)
-            self._ended.set_exception(error)
+            self._finish(error)
         else:
-            self._ended.set_result(None)
+            self._finish(None)
 
     async def _stay_in_block(self) -> None:
-        async with self._block:
-            end = asyncio.Event()
-            self._end = asyncio.get_running_loop(), end
-            self._entered.set_result(None)
-            await end.wait()
+        loop, failure = asyncio.get_running_loop(), None
+        try:
+            async with self._block:
+                end = asyncio.Event()
+                self._end = loop, end
+                self._entered.set_result(None)
+                await end.wait()
+        except BaseException as error:
+            failure = error
+            raise
+        finally:
+            loop.call_later(CLOSE_TIMEOUT, self._finish, failure)
+
+    def _finish(self, error: BaseException | None) -> None:
+        if self._ended.done():
+            return
+        if error is None:
+            self._ended.set_result(None)
+            return
+        if not self._entered.done():
+            self._entered.set_exception(error)
+        else:
+            log.error("a block on threads has failed, and calls nothing any more", exc_info=error)
+        self._ended.set_exception(error)

@@ -32,6 +32,7 @@ from rapid.work.assignment import Assignment, item_id
 from rapid.work.handlers import Handlers
 from rapid.work.handoff import HandOff
 from rapid.work.holders import Holders
+from rapid.work.job import PATIENCE
 from rapid.work.placed_changes import Place, PlacedChanges
 from rapid.work.reporter import Reporter
 from rapid.work.state import END_BEFORE, BlockState
@@ -172,6 +173,16 @@ class Supervisor(Generic[Key]):
         if not self.state.call_soon(self._begin_retiring):
             self._set_retired()
         return self._retired
+
+    def cancel_work(self) -> None:
+        """Cancel the functions and drains that still run. ``save`` goes on while the lease lasts."""
+
+        def interrupt() -> None:
+            for term in (*self._terms.values(), *self._ending):
+                if term.started:
+                    term.interrupt()
+
+        self.state.call_soon(interrupt)
 
     def running(self) -> list[Term[Key]]:
         """Return the terms whose work runs, including those that are ending."""
@@ -464,7 +475,13 @@ class Supervisor(Generic[Key]):
             self._changes.close()
             self._set_retired()
         while late := [task for term in self._ending for task in term.finish()]:
-            await asyncio.wait(late)
+            # the guard limits the wait for exclusive work
+            _, hung = await asyncio.wait(late, timeout=None if self._job.exclusive else PATIENCE)
+            if hung:
+                for term in self._ending:
+                    for task in term.tasks:
+                        term.report_survivor(task, repr(self._job.run), 2 * self._job.grace + PATIENCE)
+                return
 
     def _give_up_lease(self, _: object = None) -> None:
         """Give up the lease and the offer, as soon as no function runs any more."""

@@ -327,5 +327,5 @@ def test_the_unit_has_a_writable_directory_for_the_state_file() -> None:
 
 def test_the_unit_has_the_time_to_leave() -> None:
     service = _section(_unit(), "Service")
-    assert int(service["TimeoutStopSec"].removesuffix("s")) > Settings.lan().leave_timeout
+    assert int(service["TimeoutStopSec"].removesuffix("s")) > 4 * Settings.lan().leave_timeout
     assert service["Restart"] == "on-failure"

@@ -205,7 +205,7 @@ def test_a_member_whose_departure_nobody_agrees_on_holds_the_process_up_for_exit
         "b._cluster._run._driver._core.receive = lambda *args, **kwargs: None\n"
     )
     done = run_python("-c", program, timeout=20, text=False, check=False)
-    assert (done.returncode, done.stderr) == (0, b"")
+    assert (done.returncode, done.stderr.count(b"the departure was not agreed on")) == (0, 2)
 
 
 def test_a_task_that_a_provider_has_left_does_not_keep_the_process_from_ending() -> None:

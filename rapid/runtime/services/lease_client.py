@@ -55,6 +55,9 @@ class Block(Work, Protocol):
     def retire(self) -> Future[None]:
         """Hand off all items, because the member leaves."""
 
+    def cancel_work(self) -> None:
+        """Cut the hand-offs of :meth:`retire` short, because their time is up."""
+
 
 class LeaseClient:
     """Shares one member's lease among its blocks, and has their offers announced. Thread-safe.
