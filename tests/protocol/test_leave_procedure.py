@@ -12,6 +12,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import Endpoint
 from rapid.protocol.epoch.audience import VOTERS_TOLD, asked
+from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.leave_procedure import LeaveProcedure, announce
 from rapid.protocol.messages import Leaving
 from rapid.protocol.outputs import Send
@@ -127,3 +128,10 @@ def test_the_wait_for_the_lease_leaves_time_for_the_request_within_the_limit(
     leaver.departure.shorten(100.0, 2.0, limit)
     leaver.departure.shorten(100.0, inf, inf)
     assert (leaver.departure.due, leaver.departure.probe_at) == pytest.approx((due, probe_at))
+
+
+def test_the_voters_are_probed_twice_per_probe_timeout_before_the_leave_times_out() -> None:
+    leaver = Leaver()
+    leaver.departure.wake(Epoch(leaver.context, HERE, 100.0), now := leaver.departure.probe_at)
+    assert leaver.asked() == set(WITHOUT_ME.voters)
+    assert leaver.departure.probe_at == now + LAN.probe_timeout / 2

@@ -68,3 +68,14 @@ def test_a_vote_is_spare_only_among_many_of_which_few_are_silent_or_leaving(
 ):
     check, mine, _ = ask(voters, slice(silent, None))
     assert check.is_spare(mine, [named(number).endpoint for number in leaving], 5.0) is is_spare
+
+
+def test_a_sample_has_the_subjects_and_the_observers():
+    _, mine, asked = ask(40, slice(0))
+    assert set(asked) == {*mine.subjects(ME), *mine.observers(ME)}
+
+
+def test_observers_without_a_vote_are_not_asked():
+    check, _, asked = ask(2, slice(0))
+    mine = Configuration.of(HERE, 8, [named(0), named(1), replace(named(2), votes=False)], 10)
+    assert check.list_silent(mine, 0.0) == asked

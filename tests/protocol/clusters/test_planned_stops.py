@@ -149,3 +149,23 @@ def test_the_new_seat_of_a_killed_voter_does_not_count_as_an_answer():
     world.crash(killed)
     stop(world, [leaver])
     assert recovers(world)
+
+
+def test_a_later_timeout_does_not_end_the_stay():
+    world, (_, leaver, dead) = cluster(3)
+    world.crash(dead, silent=True)
+    world.after(
+        2.1, lambda: world.call(world.processes_of(leaver)[-1], lambda node, now: node.leave(now, 0.1))
+    )
+    stop(world, [leaver])
+    assert recovers(world)
+
+
+@pytest.mark.parametrize(("voters", "workers", "limit"), [(3, 1, inf), (3, 0, 0.01), (24, 0, inf)])
+def test_a_non_voter_a_voter_at_its_limit_and_one_of_many_end_at_their_timeout(
+    voters, workers, limit, monkeypatch
+):
+    world, (*_, leaver) = cluster(voters, workers)
+    monkeypatch.setattr(departures.Departures, "permit", lambda *_: False)
+    assert stop(world, [leaver], 5.0, limit) == pytest.approx(min(5.0, limit))
+    assert events(world, leaver, LeaveDelayed | Left) == [Left(False)]

@@ -2,11 +2,14 @@
 
 from dataclasses import replace
 from math import inf
+from random import Random
 
 import pytest
 
+from rapid.overlay.amendments import list_heirs
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
+from rapid.overlay.member import PROTOCOL_LEVEL, NodeId
 from rapid.protocol.epoch.departures import FEW_STAYING, Departures
 from rapid.settings import Settings
 from tests.protocol.fakes import named
@@ -138,4 +141,23 @@ def test_an_heir_is_probed_at_once_and_passed_over_until_it_answers():
     departures.permit(None, 2.0)
     assert departures.on_heard(heir)
     assert not departures.silent_heirs
+    assert departures.permit(cut, 2.0)
+
+
+def test_a_voter_that_is_only_updated_is_no_heir():
+    mine = Configuration.of(HERE, 7, map(named, range(2)), LAN.k)
+    assert not list_heirs(mine, Cut.of([LEAVES], updated=[named(0, role="cache")]))
+
+
+def test_a_new_seat_counts_as_a_silent_voter():
+    members = [
+        replace(named(n), node_id=NodeId.draw(Random(n), PROTOCOL_LEVEL, durable=True)) for n in range(4)
+    ]
+    me, leaver, other, failed = members
+    departures = Departures(Configuration.of(HERE, 7, members, LAN.k), me.endpoint, LAN)
+    departures.on_requested(leaver.endpoint)
+    cut = Cut.of([Removal(one.endpoint, one.node_id, left=one is leaver) for one in (leaver, failed)])
+    assert not departures.permit(cut, 1.0)
+    assert departures.wake(2.0) == [other.endpoint, failed.endpoint]
+    departures.on_heard(other.endpoint)
     assert departures.permit(cut, 2.0)
