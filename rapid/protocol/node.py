@@ -294,6 +294,8 @@ class Node:
                 context.stats["embargoes_lifted"] += 1
                 context.embargo.lift()
                 context.lease.forget_former(now)
+        if isinstance(self._parts.state, Membership):
+            self._parts.state.leasing.on_looked(now)
         settle(self._parts, now)
 
     def leave(self, now: float, timeout: float = inf, limit: float = inf) -> None:

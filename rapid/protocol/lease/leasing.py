@@ -29,6 +29,8 @@ class Leasing:
         self._keeper: LeaseKeeper | None = None
         self._await_release: dict[Endpoint, int] = {}
         """The keepers to notify of this member's release, with the numbers of their queries."""
+        self._await_look: dict[Endpoint, LeaseQuery] = {}
+        """The last query of each keeper that came while this member looked for other clusters."""
         self._settled = self._installed = False
         self.departs = False
 
@@ -68,6 +70,13 @@ class Leasing:
             for keeper, number in keepers.items():
                 self._send(keeper, self._grant(number, granted=False, now=now), now)
 
+    def on_looked(self, now: float) -> None:
+        """Answer the queries of a look again. Their keepers would wait a third of a lease to ask anew."""
+        if not self._context.absence.is_looking(now):
+            queries, self._await_look = self._await_look, {}
+            for query in queries.values():
+                self.receive(query, now)
+
     def receive(self, message: LeaseMessage, now: float) -> None:
         """Handle a message on the present version."""
         context, mine = self._context, self._epoch.configuration
@@ -88,6 +97,8 @@ class Leasing:
                 context.lease.on_queried(now)
                 if not context.lease.released:
                     self._await_release[message.sender] = number
+                if context.absence.is_looking(now):
+                    self._await_look[message.sender] = message
                 is_free = context.decide_work(now) is Rule.WORK and context.absence.may_grant(now)
                 granted = self._epoch.grants_leases and is_free
                 self._send(message.sender, self._grant(number, granted=granted, now=now), now)

@@ -98,3 +98,15 @@ def test_a_member_stops_looking_for_other_clusters_when_there_is_none(is_only):
 
 def test_a_node_says_why_it_is_not_admitted_yet():
     assert [bool(create().node.join_problem) for create in (Process, joining, member)] == [False, True, False]
+
+
+@pytest.mark.parametrize("is_only", [False, True])
+def test_a_lease_that_was_refused_during_the_look_is_granted_at_its_end(is_only):
+    process = founder()
+    process.node.rule_out_rivals(lambda _: True, 0.0)
+    process.node.on_discovered([at(0), at(1)], 0.0)
+    process.node.use_lease(True, 0.1)
+    run(process, 0.2)
+    assert not has_lease(process)
+    process.node.rule_out_rivals(lambda _: is_only, 0.2)
+    assert has_lease(process) == is_only
