@@ -17,6 +17,7 @@ from rapid.protocol.outputs import (
     FoundedBesideSilentSeeds,
     JoinDelayed,
     JoinFailed,
+    LeaveDelayed,
     Left,
     MergeFailed,
     NetworkQuality,
@@ -246,9 +247,8 @@ class Lifecycle:
             case QuorumRestored(version):
                 self._has_quorum, self._has_reported_quorum = True, False
                 log.info("quorum restored", local=self._local, version=version, size=self._size)
-            case Left(agreed) if self._is_member:
-                self._is_member = False
-                log.info("left", local=self._local, agreed=agreed)
+            case Left() | LeaveDelayed():
+                self._leaving(event)
             case VotersDropped(cluster_id, voters):
                 log.report(
                     logging.WARNING,
@@ -281,6 +281,19 @@ class Lifecycle:
         else:
             log.debug("closed", local=self._local)
         self._is_member = False
+
+    def _leaving(self, event: Left | LeaveDelayed) -> None:
+        if isinstance(event, LeaveDelayed):
+            log.report(
+                logging.WARNING,
+                "the leave takes longer, because the others may need this member's vote",
+                local=self._local,
+                voters=_named(event.silent),
+                seconds=round(event.seconds, 1),
+            )
+        elif self._is_member:
+            self._is_member = False
+            log.info("left", local=self._local, agreed=event.agreed)
 
     def _quorum_lost(self, event: QuorumLost, cause: str) -> None:
         self._has_quorum = False
