@@ -84,10 +84,9 @@ class Subscription:
     def begin(self) -> None:
         if not self._ended:
             self._context = copy_context()
-            # no callback runs on this task, so only a shutdown cancels it, as that of asyncio.run() does
-            self._sentinel = create_held_task(self._finished.wait())
-            self._sentinel.add_done_callback(self._on_sentinel_ended)
-            Worker(self._work, self._goes_on, self._spawn).wake()
+            self._post_sentinel()
+            self._worker = Worker(self._work, self._goes_on, self._spawn)
+            self._worker.wake()
 
     def end(self) -> None:
         """Stop: no callback is called anymore. Thread-safe and idempotent."""
@@ -100,7 +99,16 @@ class Subscription:
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return self._context.run(create_held_task, work)
 
+    def _post_sentinel(self) -> None:
+        """Start a task that runs no callback. A shutdown cancels it together with the worker."""
+        self._sentinel = create_held_task(self._finished.wait())
+        self._sentinel.add_done_callback(self._on_sentinel_ended)
+
     def _on_sentinel_ended(self, sentinel: asyncio.Task[Any]) -> None:
+        worker = self._worker.task
+        if sentinel.cancelled() and worker is not None and not (worker.done() or worker.cancelling()):
+            self._post_sentinel()  # a callback has cancelled all tasks but its own
+            return
         if sentinel.cancelled() and not (self._ended or self._feed.closed):
             log.warning("a subscription was cancelled while its member runs")
         self.end()
@@ -149,7 +157,7 @@ class Subscription:
         is_stopped = is_cancelled(self._sentinel)
         if error is not None and not (is_stopped and isinstance(error, asyncio.CancelledError)):
             self._feed.callback_failed(callback, error)
-        return not (is_stopped or task.cancelling())
+        return not task.cancelling()
 
     async def _wait_briefly(self, callback: object, future: asyncio.Future[Any]) -> None:
         """Wait for a future, unless an earlier one still runs: a wait for each member would add up."""

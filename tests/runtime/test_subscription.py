@@ -149,3 +149,21 @@ def test_the_tasks_of_a_closed_loop_are_not_held():
     asyncio.run(start())
     gc.collect()
     assert task() is None
+
+
+@virtual
+async def test_a_callback_that_cancels_all_other_tasks_is_called_again(network):
+    member, versions = await network.add(), []
+    earlier = asyncio.all_tasks()
+
+    def restart_jobs(change):
+        versions.append(change.view.version)
+        for task in asyncio.all_tasks() - earlier - {asyncio.current_task()}:
+            task.cancel()
+
+    member.subscribe(restart_jobs)
+    for value in "ab":
+        await asyncio.sleep(1)
+        await member.update(metadata={"key": value})
+    await asyncio.sleep(1)
+    assert versions == [1, 2, 3]
