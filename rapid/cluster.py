@@ -505,10 +505,10 @@ class Cluster(Lifetime):
 
         The functions may be plain or async. They run one at a time, on the event loop that
         :meth:`subscribe` would use. An exception is logged and counted as ``callbacks_failed``; that call is
-        not repeated, and the others follow. A result is awaited if it is awaitable, unless it is a task.
+        not repeated, and the others follow. An awaitable result is awaited, but a future only for up to 3 s,
+        and a task not at all.
 
-        Closing this member ends the calls, and removes nobody. It waits a second for a running call, and then
-        cancels it.
+        Closing this member ends the calls, and removes nobody. It waits a second for a running call.
 
         Args:
             joined: Takes a :class:`Member` that is new in the view.
