@@ -12,8 +12,10 @@ import pytest
 import rapid
 import rapid.blocking
 from rapid.system import name_system
+from tests.docs.test_membership import define
 from tests.support.ports import free_endpoints
 from tests.support.processes import RAPID, run_command, run_python
+from tests.support.waiting import until
 
 from .processes import agent
 from .readme import README, WATCH, read_view, running
@@ -35,6 +37,24 @@ def test_the_first_program_follows_two_joins_and_a_kill():
             assert len({read_view(member, addresses[: count + 1]) for member in members}) == 1
         members.pop(0).kill()
         assert len({read_view(member, addresses[1:]) for member in members}) == 1
+
+
+async def test_the_second_program_keeps_a_client_for_each_member():
+    pool = {}
+    async with rapid.Cluster("127.0.0.1:0") as first:
+        define("README.md", "keep_connections")(first, pool)
+        async with rapid.Cluster("127.0.0.1:0", seeds=[first.endpoint]) as second:
+            client = await until(lambda: pool.get(second.endpoint), within=300)
+        await until(lambda: client.is_closed)
+        assert list(pool) == [first.endpoint]
+
+
+def test_an_operator_makes_an_agent_leave(tmp_path):
+    (admin,) = free_endpoints(1)
+    with agent(None, tmp_path, "--admin", admin) as process:
+        run_rapid(f"leave --admin {admin}", tmp_path)
+        process.wait_for("leaving")
+        assert process.wait() == 0
 
 
 def test_the_demo_agrees(tmp_path):

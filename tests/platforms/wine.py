@@ -20,7 +20,7 @@ from .isolation import isolate
 PYTHON = "3.12"
 WINE, SERVER = "/usr/lib/wine/wine64", "/usr/lib/wine/wineserver"
 EXTRAS = ("agent", "bench", "cron", "dns", "fastapi", "opentelemetry", "prometheus", "tls")
-OTHER_PACKAGES = ("httpx2", "markdown-it-py", "tzdata")
+OTHER_PACKAGES = ("httpx", "markdown-it-py", "tzdata")
 SESSION = f"""
 ip link set lo up && {SERVER} -p 2>/dev/null && {WINE} wineboot >/dev/null 2>&1 && "$@"
 status=$?; {SERVER} -k; exit $status

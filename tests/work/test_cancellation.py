@@ -10,7 +10,6 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import anyio
 import pytest
-import uvloop
 
 import rapid
 from rapid.testing import VirtualNetwork, virtual
@@ -767,6 +766,8 @@ async def test_cancel_tasks_ends_the_tasks_of_sockets_and_threads(starter):
 
 
 def test_the_guard_works_on_uvloop():
+    import uvloop  # Windows has none, and needs the helpers of this file
+
     async def main():
         await test_cancel_tasks_ends_the_tasks_of_sockets_and_threads(from_a_server)
         async with rapid.testing.Network() as network:
