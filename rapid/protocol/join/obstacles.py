@@ -58,11 +58,11 @@ def _explain_first_seed(contacts: Contacts) -> str:
         return ""
     majority = (contacts.seed_count + (not contacts.is_seed)) // 2 + 1
     if answers.get(first) is Answer.OUTSIDE:
+        may_elect = contacts.lists_itself or not answers.select(Answer.SILENT)
         return (
             f"the first seed, {first}, has founded none, which it does only if it votes and is first in its"
-            " own seeds: give all processes the same seeds, their own addresses included, or"
-            f" bootstrap_expect={majority}"
-        )
+            " own seeds: give all processes the same seeds, their own addresses included"
+        ) + (f", or bootstrap_expect={majority}" if may_elect else "")
     if not contacts.is_seed:
         return (
             f"only the first seed, {first}, may found a cluster: start it, with its own address first in its"

@@ -7,6 +7,7 @@ import pytest
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import LEVEL_0_5, LEVEL_0_6, Member, NodeId
 from rapid.protocol.join.obstacles import explain_gathering
+from rapid.protocol.join.phases import ATTEMPT_LIMIT
 from rapid.protocol.join.replacement import Replacement
 from rapid.protocol.join.seed_answers import HESITATES
 from rapid.protocol.messages import PROTOCOL_VERSION, JoinReply, JoinRequest, JoinStatus, ProbeAck
@@ -245,3 +246,22 @@ def test_a_wait_for_seeds_names_their_number_and_the_missing_ones():
     assert f"reconnect {at(1)}, or" in explain_gathering(3, [at(1)])
     assert "2 of its seeds" in explain_gathering(1, []), "the founder alone is not enough"
     assert "reconnect them, or" in explain_gathering(1, [])
+
+
+@pytest.mark.parametrize("expected", [2, 3])
+def test_only_a_candidate_asks_those_who_are_no_seeds_and_once_in_a_round(expected):
+    me = Survivor(1, expected=expected)
+    me.votes_for(7, candidate=False)
+    me.founds()
+    assert (at(7) in me.asked) is (expected == 2)
+    assert all(request.attempt <= ATTEMPT_LIMIT for request in me.asked.values())
+    me.asked.clear()
+    assert (me.founds(), me.asked) == (False, {})
+
+
+def test_a_survivor_recognises_itself_and_others_at_further_addresses():
+    me = Survivor(1, expected=1)
+    me.founds()
+    me.hears(0, node_id=me.context.node_id)
+    me.replacement.on_replied(JoinReply(at(7), OUTSIDE, None, 0, attempt=me.asked[at(2)].attempt), 0.0)
+    assert me.founds()

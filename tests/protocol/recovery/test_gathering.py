@@ -9,6 +9,7 @@ from rapid.overlay.member import LEVEL_0_6, Member, NodeId
 from rapid.protocol.founding_rules import Rule
 from rapid.protocol.messages import EmbargoNotice, ProbeAck
 from rapid.protocol.recovery.forcing import Forcing
+from rapid.protocol.recovery.search import Search
 from rapid.settings import Settings
 from rapid.simulation import World
 from tests.protocol.builders import new_context
@@ -176,3 +177,12 @@ def test_a_member_never_settles_in_a_cluster_that_waits_for_seeds():
     world.heal()
     world.expect_agreement(30.0)
     assert world.view_of(at(0)).cluster_id == working
+
+
+@pytest.mark.parametrize("expected", [1, 2])
+def test_the_search_finds_a_seed_under_its_other_address_if_there_are_elections(expected):
+    me = Gatherer((0, 1), expected)
+    me.context.install(mine := view(0, 7))
+    Search(me.context).on_lookup((), 0.0)
+    me.answer({1: 7})
+    assert me.gathering.find_missing(mine) == [at(1)] * (expected == 1)
