@@ -262,10 +262,10 @@ class Lifecycle:
             case FoundedBesideSilentSeeds(seeds):
                 log.report(
                     logging.WARNING,
-                    "founded a cluster beside silent seeds",
+                    "founded beside silent seeds",
                     local=self._local,
                     seeds=_named(seeds),
-                    consequence="another cluster may exist there, and run the same exclusive work",
+                    reason="another cluster may exist there, and run the same exclusive work",
                     remedy="none if they are down; otherwise repair the network, and set bootstrap_expect",
                 )
             case OtherClusterFound() | MergeFailed() | Outranked() | NetworkQuality():

@@ -82,7 +82,5 @@ async def test_a_first_seed_warns_of_silent_seeds(network, is_silent):
     if is_silent:
         network.partition([first], [other])
     await network.add(first, seeds=seeds)
-    found = [
-        one.fields["seeds"] for one in network.events if one.event == "founded a cluster beside silent seeds"
-    ]
+    found = [one.fields["seeds"] for one in network.events if one.event == "founded beside silent seeds"]
     assert found == [[str(other)]] * is_silent
