@@ -46,7 +46,7 @@ PROBES = [
         "messages",
     ),
     Rule(
-        "Their first miss is retried at once.",
+        "A reliable subject's first miss is retried at once.",
         MONITOR + "_fail",
         "elif stable",
         "elif False",
@@ -84,7 +84,11 @@ PROBES = [
         "killed/stalls/5",
     ),
     Rule(
-        "So does a late miss.", DELAYS + "count_failures", "elif not refused", "elif False", "silent/stalls/5"
+        "A late miss counts for several.",
+        DELAYS + "count_failures",
+        "elif not refused",
+        "elif False",
+        "silent/stalls/5",
     ),
 ]
 OVERLOAD = [
@@ -101,7 +105,7 @@ OVERLOAD = [
         "messages",
     ),
     Rule(
-        "Those of a minority do not.",
+        "Late answers of a minority are not lag.",
         DELAYS + "_set_late",
         "// 2, minority)",
         "// 2, 0)",
@@ -116,7 +120,7 @@ OVERLOAD = [
         "messages",
     ),
     Rule(
-        "Under lag, they also wait after it.",
+        "Under lag, probes also wait after a view change.",
         MONITOR + "configure",
         "if after_failure",
         "if False",
@@ -149,7 +153,7 @@ OVERLOAD = [
         seeds=6,
     ),
     Rule(
-        "That takes late timers too.",
+        "Queueing is assumed only if timers are late too.",
         DELAYS + "_may_queue",
         "now <= self._busy_at + 2 * self._longest",
         "True",
@@ -231,7 +235,7 @@ NETWORK = [
         "3 of 7 are 1 s slow",
     ),
     Rule(
-        "Neither do the late answers of a slow group.",
+        "The late answers of a slow group do not count as noise.",
         LINKS + "_find_ordinary",
         "2 * sum(",
         "0 * sum(",
@@ -290,7 +294,7 @@ NETWORK = [
         40,
     ),
     Rule(
-        "Proposals wait for that period.",
+        "Proposals wait for the grace period.",
         "protocol.epoch.proposer:Proposer.choose",
         "self._removes_stalled(cut, now)",
         "False",
@@ -383,7 +387,7 @@ CUTS = [
         KILLED,
     ),
     Rule(
-        "Its root waits for more alerts.",
+        "The tree's root waits for more alerts.",
         TREE + "delay_proposal",
         "until if until > now else inf",
         "inf",
@@ -424,7 +428,11 @@ CUTS = [
         "alarms",
     ),
     Rule(
-        "A lone kill waits for no wave.", EPOCH + "alert", "= is_alone and", "= False and", "killed/quiet/5"
+        "A single killed process is reported without batching.",
+        EPOCH + "alert",
+        "= is_alone and",
+        "= False and",
+        "killed/quiet/5",
     ),
     Rule(
         "A classic round starts early.",

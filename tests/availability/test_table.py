@@ -109,13 +109,13 @@ def test_a_rule_is_switched_off_for_one_column(capsys) -> None:
     assert with_it + 0.5 < without
 
 
-def test_each_rule_can_be_switched_off_and_stands_in_the_design() -> None:
-    design = (table.ROOT / "docs/design.md").read_text()
+def test_each_rule_can_be_switched_off_and_stands_in_the_readme() -> None:
+    readme = (table.ROOT / "tests/availability/README.md").read_text()
     for rule in RULES:
         function = find_function(rule.function)
         assert compile_without(function, [rule]) != compile_without(function, []), rule.name
         assert rule.story in STORIES
-        assert f"| {rule.name} | {rule.story} |" in design
+        assert f"| {rule.name} | {rule.story} |" in readme
 
 
 def test_the_last_release_runs_with_the_present_kit(monkeypatch, tmp_path) -> None:
