@@ -21,24 +21,24 @@ class Budget(NamedTuple):
     """When it gives up even if the others need its vote, or its lease has delayed the request."""
     reserve: float = inf
     """The time for the leave that the hand-off cannot use up."""
+    handoff: float = inf
+    """When work that has not been handed off is cancelled."""
 
     @classmethod
     def for_exit(cls, settings: Settings, longest_leave: float, lease: float = 0.0) -> Budget:
         """Return the budget of an urgent exit, which also waits for a ``lease`` to expire."""
         timeout = settings.exit_timeout + lease
         reserve = min(settings.exit_timeout / 2, settings.lease + settings.probe_interval)
-        limit = timeout if is_given(settings, "exit_timeout") else max(timeout, longest_leave)
-        return cls(timeout, limit, reserve)
-
-    @property
-    def handoff(self) -> float:
-        """When work that has not been handed off is cancelled."""
-        return inf if self.limit == inf else min(self.timeout, self.limit - self.reserve)
+        if not is_given(settings, "exit_timeout"):
+            return cls(timeout, max(timeout + reserve, longest_leave), reserve, handoff=timeout)
+        # the application has chosen this time for its drains, so the leave takes only a few round trips of it
+        reserve = min(settings.exit_timeout / 8, settings.probe_timeout / 2)
+        return cls(timeout, timeout, reserve, handoff=timeout - reserve)
 
     def spend(self, seconds: float) -> Budget:
         """Return the rest of the budget after a hand-off of this duration."""
         timeout, limit = (max(self.reserve, total - seconds) for total in (self.timeout, self.limit))
-        return Budget(timeout, limit, self.reserve)
+        return self._replace(timeout=timeout, limit=limit)
 
 
 def report_failed_leave(reason: str) -> None:

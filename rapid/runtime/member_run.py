@@ -231,7 +231,7 @@ class MemberRun:
 
     def explain_failed_leave(self, seconds: float) -> str:
         """Return why the others have not agreed by now."""
-        if self.lease.until > self.lease.clock():
+        if self.lease.is_held:
             return "exclusive work has not ended in time, so this member could not leave; it is closed"
         return f"the others did not agree to remove this member within {seconds:.1f} s; it is closed"
 

@@ -47,6 +47,8 @@ class Job(Generic[Key]):
     exclusive: bool = True
     stop_on_quorum_lost: bool = True
     grace: float = 5.0
+    abandons_run: bool = False
+    """Whether the exit gives up on a ``run`` that no guard limits and no cancellation can end."""
 
     def __post_init__(self) -> None:
         if not isinstance(self.name, str):

@@ -139,6 +139,8 @@ class Reporter:
         self._services.count("drains_cut")
         seconds = self._block.job.handoff_timeout
         reason = f"handoff_timeout is {seconds:g} s" if timed_out else "the lease has ended"
+        if self._block.is_exit_overdue and not timed_out:
+            reason = "the member must leave now; exit_timeout limits an urgent exit"
         self._report_limited(
             WARNING, "a drain was cut short", block=self._name, item=str(item), reason=reason
         )

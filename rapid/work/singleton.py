@@ -18,6 +18,7 @@ from rapid.views.view import View
 from rapid.work.assignment import Assignment, Table
 from rapid.work.block import Block, read_lease
 from rapid.work.job import Job, choose_handoff_timeout
+from rapid.work.on_thread import OnThread
 from rapid.work.signatures import require_work
 from rapid.work.thread_calls import ThreadCalls
 
@@ -156,6 +157,7 @@ class singleton(Block[str]):  # noqa: N801 - it reads like a function: async wit
             exclusive=exclusive,
             stop_on_quorum_lost=stop_on_quorum_lost or exclusive,
             grace=to_seconds("grace", grace),
+            abandons_run=not exclusive and isinstance(run, OnThread),
         )
         self._role = role
         self._where = where

@@ -74,6 +74,8 @@ class BlockState(Generic[Key]):
         """The block's own task. No function of the application runs on it."""
         self.stopped = False
         """Whether the block takes no more items."""
+        self.is_exit_overdue = False
+        """Whether the leaving member has no more time for the hand-off."""
         self.hung = False
         """Whether the event loop does not respond."""
         self.job_hangs = False

@@ -178,6 +178,7 @@ class Supervisor(Generic[Key]):
         """Cancel the functions and drains that still run. ``save`` goes on while the lease lasts."""
 
         def interrupt() -> None:
+            self.state.is_exit_overdue = True
             for term in (*self._terms.values(), *self._ending):
                 if term.started:
                     term.interrupt()
@@ -476,7 +477,7 @@ class Supervisor(Generic[Key]):
             self._set_retired()
         while late := [task for term in self._ending for task in term.finish()]:
             # the guard limits the wait for exclusive work
-            _, hung = await asyncio.wait(late, timeout=None if self._job.exclusive else PATIENCE)
+            _, hung = await asyncio.wait(late, timeout=PATIENCE if self._job.abandons_run else None)
             if hung:
                 for term in self._ending:
                     for task in term.tasks:

@@ -62,7 +62,7 @@ def stop_one(way, settings=None, *, has_failure=False, **work):
         (None, 0, 2.3),
         (None, 60, 4.3),
         (Settings(exit_timeout=2), 0, 2.0),
-        (Settings(exit_timeout=6), 60, 6.0),
+        (Settings(leave_timeout=2), 0, 2.3),
     ],
 )
 def test_a_slow_hand_off_does_not_use_up_the_time_for_the_leave(settings, clean_up, longest):
@@ -72,11 +72,39 @@ def test_a_slow_hand_off_does_not_use_up_the_time_for_the_leave(settings, clean_
     assert FAILED not in log
 
 
-@pytest.mark.parametrize(("way", "drain"), [("cancellation", 1.7), ("return", 8.0)])
-def test_a_drain_that_fits_into_the_budget_finishes(way, drain):
-    seconds, has_left, _ = stop_one(way, drain=drain)
+@pytest.mark.parametrize(
+    ("way", "drain", "settings"),
+    [
+        ("cancellation", 1.7, None),
+        ("return", 8.0, None),
+        ("cancellation", 1.7, Settings(exit_timeout=2)),
+        ("exception", 9.6, Settings(exit_timeout=10)),
+        ("cancellation", 1.9, Settings(leave_timeout=2)),
+    ],
+)
+def test_a_drain_that_fits_into_the_budget_finishes(way, drain, settings):
+    seconds, has_left, log = stop_one(way, settings, drain=drain)
     assert has_left
     assert drain < seconds < drain + 0.3
+    assert "cut short" not in log
+
+
+def test_a_drain_that_outlasts_the_budget_is_reported_with_that_cause():
+    _, _, log = stop_one("cancellation")
+    assert any("cut short" in line and "exit_timeout" in line for line in log.splitlines())
+
+
+def test_work_without_a_drain_delays_the_leave_only_until_its_lease_ends():
+    seconds, has_left, _ = stop_one("cancellation", Settings(exit_timeout=6), drain=None, clean_up=60)
+    assert has_left
+    assert seconds < 6
+
+
+def test_a_clean_up_beyond_the_timeout_of_the_application_prevents_the_leave():
+    seconds, has_left, log = stop_one("cancellation", Settings(exit_timeout=2), clean_up=60)
+    assert not has_left
+    assert seconds == pytest.approx(2.0, abs=0.15)
+    assert "exclusive work has not ended in time, so this member could not leave" in log
 
 
 @pytest.mark.parametrize("way", URGENT)
@@ -98,7 +126,7 @@ def test_a_timeout_of_the_application_is_a_limit_and_the_member_names_the_conseq
     assert "quorum" in warning
 
 
-def test_the_exit_of_a_singleton_without_a_lease_gives_up_on_a_function_that_hangs():
+def test_the_exit_of_an_async_singleton_without_a_lease_waits_for_its_clean_up():
     async def run(token):
         try:
             await asyncio.Future()
@@ -109,7 +137,7 @@ def test_the_exit_of_a_singleton_without_a_lease_gives_up_on_a_function_that_han
         async with rapid.singleton(await network.add(), run, grace=3):
             await asyncio.sleep(1)
             began = network.now
-        assert network.now - began == pytest.approx(2 * 3 + 30, abs=0.1)
-        assert "has not ended in time" in network.timeline()
+        assert network.now - began == pytest.approx(100, abs=0.1)
+        assert "was cancelled and does not end" in network.timeline()
 
     VirtualNetwork().run(main)

@@ -190,6 +190,12 @@ class LeaseClient:
         """Confirm that the holder's work that this version takes away has stopped."""
         self._member.call(lambda: self._release(holder, (cluster_id, version)))
 
+    @property
+    def is_held(self) -> bool:
+        """Whether the last renewal still lasts. During a hand-off that is longer than ``until``."""
+        renewed = self._renewed
+        return max(self.until, -inf if renewed is None else renewed.until) > self.clock()
+
     def give_up(self, holder: object, last_owned: Version | None = None) -> None:
         """Confirm that the holder works on nothing, and never will. It had items until ``last_owned``."""
         if last_owned is not None:
