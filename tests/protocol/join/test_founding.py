@@ -112,3 +112,7 @@ def test_a_process_that_cannot_found_gives_up_among_foreign_seeds():
     reply = JoinReply(at(1), JoinStatus.INCOMPATIBLE, None, 0, attempt=1, cluster_name="other")
     assert "'other'" in attempt.foreign(reply, 0.0).reason
     assert answers.get(at(1)) is Answer.FOREIGN
+
+
+def test_the_advised_majority_includes_a_process_that_omits_itself():
+    assert create(dict.fromkeys((0, 2, 3), OUTSIDE), expected=1).explain(0.0).endswith("bootstrap_expect=3")
