@@ -41,7 +41,18 @@ def list_rows(runs: Iterable[Run]) -> list[Row]:
     # a script may call its measurement like a condition
     measured = [{"measured_" * (n in taken) + n: v for n, v in _measure(run).items()} for run in runs]
     parts = zip(conditions[0], _align(measured), *conditions[1:], strict=True)
-    return [{name: value for part in row for name, value in part.items()} for row in parts]
+    rows = [{name: value for part in row for name, value in part.items()} for row in parts]
+    for row, run in zip(rows, runs, strict=True):
+        row.update({"run_" * (name in row) + name: value for name, value in _list_additions(run).items()})
+    return rows
+
+
+def _list_additions(run: Run) -> Row:
+    """Return the columns that 0.6.0 lacks. They must take neither the place nor the name of another."""
+    return {
+        "seed": None if run.measurements else run.seed,  # a script has its own
+        "platform": run.origin.platform,
+    }
 
 
 def _align(rows: Sequence[Row]) -> list[Row]:
@@ -81,7 +92,6 @@ def _identify(run: Run) -> Row:
         "variant": run.variant or None,
         "nodes": run.nodes,
         "number": run.number,
-        "seed": None if run.measurements else run.seed,  # a script has its own
         "simulated": run.is_simulated,
         "outcome": run.outcome,
         "disturbed": any(map(is_disturbed, phases)),
@@ -134,7 +144,6 @@ def _describe(run: Run) -> Row:
         _TIME: time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(run.begun)),
         "command": origin.command,
         "problem": run.problem,
-        "platform": origin.platform,
     }
 
 

@@ -106,3 +106,18 @@ def test_a_bad_target_is_an_error_and_harms_nothing(out, tmp_path, capsys):
     assert main(["bench", "export", str(copy), "--out", str(tmp_path / out)]) == 2
     assert out in capsys.readouterr().err
     assert copy.read_bytes() == (HERE / "results-5.sqlite").read_bytes()
+
+
+def test_new_columns_move_no_older_one(tmp_path):
+    names = list(read(HERE / "results-5.sqlite", tmp_path)[0])
+    assert names[6:9] == ["number", "simulated", "outcome"]
+    assert names[-3:] == ["problem", "seed", "platform"]
+
+
+@pytest.mark.parametrize("name", ["seed", "platform"])
+@pytest.mark.parametrize("is_option", [False, True])
+def test_new_columns_replace_none_of_a_script(store, name, is_option):
+    run = store.begin(store.session(ORIGIN), Plan("s", "x", "", 3, 1, ((name, 7),) * is_option))
+    store.end(run, OK, measurements={"seconds" if is_option else name: 7})
+    [row] = export.list_rows(load(store))
+    assert (row[name], row[f"run_{name}"]) == (7, {"seed": None, "platform": "Linux"}[name])
