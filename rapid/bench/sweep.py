@@ -97,9 +97,22 @@ def _check_units(name: str, values: Sequence[str], warn: Callable[[str], None]) 
     as_seconds = _measure_gap(bare, [number * scale for number, scale in scaled])
     as_shared = _measure_gap(bare, [number for number, _ in scaled])
     problem = f"{name}={','.join(values)}: a number without a unit means seconds; give each value its unit"
-    if as_seconds >= _FAR and as_shared <= _NEAR and getattr(Settings.lan(), name) not in bare:
+    if as_seconds >= _FAR and as_shared <= _NEAR and not _suggests_seconds(name, amounts):
         raise ValueError(problem)
     warn(f"--vary {problem}")
+
+
+def _suggests_seconds(name: str, amounts: Sequence[tuple[float, str]]) -> bool:
+    """Return whether the default or the order, as in ``10ms,1``, shows that bare numbers mean seconds."""
+    default = getattr(Settings.lan(), name)
+    bare = [number for number, unit in amounts if not unit]
+    seconds = [number * parse_seconds(f"1{unit or 's'}") for number, unit in amounts]
+    rises_only_so = _rises(seconds) and not _rises(number for number, _ in amounts)
+    return default in bare or (rises_only_so and max(bare) < _FAR * (default or inf))
+
+
+def _rises(numbers: Iterable[float]) -> bool:
+    return all(first < second for first, second in pairwise(numbers))
 
 
 def _measure_gap(some: Sequence[float], others: Sequence[float]) -> float:
