@@ -164,7 +164,7 @@ class Lifetime:
             await self.close()
             raise BindError(
                 f"cannot listen on {self._listen}: timed out after {BIND_TIMEOUT} s; its name does not"
-                " resolve, or something blocks the library's thread"
+                " resolve, the machine is overloaded, or something blocks the library's thread"
             ) from error
         except BaseException:
             await self.close()

@@ -190,6 +190,6 @@ async def test_a_start_does_not_wait_for_ever_for_a_thread_that_is_blocked(
     async with Cluster(ANY, settings=LOCAL) as blocker:
         monkeypatch.setattr("rapid.runtime.lifetime.BIND_TIMEOUT", 0.1)
         loop_of(blocker).call_soon_threadsafe(blocked.wait)
-        with pytest.raises(BindError, match="blocks the library's thread"):
+        with pytest.raises(BindError, match="overloaded.*blocks the library's thread"):
             await Cluster(ANY, settings=LOCAL).start()
         blocked.set()
