@@ -174,7 +174,8 @@ def kubernetes(
     if not isinstance(service_account, str | os.PathLike):
         raise SettingsError("service_account", f"{service_account!r} is not a path; give a directory")
     require_bool("search_namespace", search_namespace)
-    lister = PodLister(selector.strip(), port, namespace, Path(service_account), searches=search_namespace)
+    account = Path(service_account).absolute()  # lightkube refuses a relative path
+    lister = PodLister(selector.strip(), port, namespace, account, searches=search_namespace)
     return CurrentProvider(lister)
 
 

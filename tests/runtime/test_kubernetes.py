@@ -410,3 +410,9 @@ def test_an_agent_takes_a_selector_and_a_wait():
 def test_an_agent_can_omit_the_search(given, searches):
     given = {"listen": "127.0.0.1:7400", "seed_kubernetes": "a=b", "witness": True, **given}
     assert find_platform(configured(given).cluster()._options.seeds).searches is searches
+
+
+async def test_the_service_account_may_be_a_relative_path(server, monkeypatch):
+    monkeypatch.chdir(server.account.parent)
+    provider = discovery.kubernetes("app=shop", 7400, service_account=server.account.name)
+    assert list(await provider()) == [ME]
