@@ -16,6 +16,7 @@ from functools import cache
 from importlib import import_module
 from types import SimpleNamespace
 from typing import Any
+from weakref import finalize
 
 from rapid.concurrency import originals
 from rapid.concurrency.originals import RLock, get_ident
@@ -29,8 +30,8 @@ EXIT_TIMEOUT = 1.0
 Waiter = tuple[Callable[[float | None], object], Callable[[], None]]
 """A function that sleeps for at most so many seconds, and one with which any thread ends that sleep."""
 
-_own_threads: dict[int, bool] = {}
-"""The library's threads, each with whether its hub ends with it."""
+_own_threads: set[int] = set()
+"""The library's threads."""
 _home: Any = None
 """The hub of the application's greenlets."""
 
@@ -106,24 +107,27 @@ def _load_subprocess() -> object:
 @contextmanager
 def own_thread() -> Iterator[None]:
     """Mark the calling thread as the library's, and free the hub that a patched function creates on it."""
-    _own_threads[get_ident()] = True
+    _own_threads.add(get_ident())
     try:
         yield
     finally:
         try:
             # a hub is true once it has run; the garbage collector frees the others
-            if _own_threads[get_ident()] and uses_gevent() and (hub := sys.modules["gevent.hub"]._get_hub()):
-                hub.destroy()
+            if uses_gevent() and (hub := sys.modules["gevent.hub"]._get_hub()):
+                _end_hub(hub)
             if has_green_threads():  # or `threading` would list the thread while one of its sockets exists
                 getattr(threading, "_active", {}).pop(threading.get_ident(), None)
         finally:
-            del _own_threads[get_ident()]
+            _own_threads.remove(get_ident())
 
 
-def keep_hub() -> None:
-    """Spare the hub of the calling thread, because a socket that needs it may outlive the thread."""
-    if get_ident() in _own_threads:
-        _own_threads[get_ident()] = False
+def _end_hub(hub: Any) -> None:
+    """Free a hub. A socket that outlives the thread holds the hub's loop, and needs it in order to close."""
+    if type(hub.loop).__module__ != "gevent.libev.corecext":  # the only loop that frees itself
+        finalize(hub, hub.loop.destroy).atexit = False
+    hub.destroy(destroy_loop=False)
+    hub.loop = SimpleNamespace(closing_fd=lambda _: False)  # the real one would stay open until a collection
+    hub.throw()  # it may still be suspended, and would then never be collected
 
 
 @atexit.register
@@ -132,19 +136,23 @@ def _wait_for_own_threads() -> None:
     if uses_gevent() or _is_patched_by_eventlet("socket"):
         until = originals.monotonic() + EXIT_TIMEOUT
         # after a fork the threads are gone
-        while _own_threads.copy().keys() & sys._current_frames() and originals.monotonic() < until:
+        while _own_threads.intersection(sys._current_frames()) and originals.monotonic() < until:
             originals.sleep(0.005)
+
+
+def remember_hub() -> None:
+    """Note the application's hub, and create it if the caller has none."""
+    global _home
+    if get_ident() not in _own_threads and (_home is None or not _home.main_hub or _home.loop is None):
+        _home = sys.modules["gevent"].get_hub()
 
 
 def spawn(function: Callable[[], object]) -> None:
     """Run a function in a greenlet beside those of the application. Thread-safe; it never switches."""
-    global _home
-    gevent = sys.modules["gevent"]
-    if get_ident() not in _own_threads and (_home is None or not _home.main_hub or _home.loop is None):
-        _home = gevent.get_hub()
+    remember_hub()
     if _home is None or _home.loop is None:
         raise RuntimeError("gevent's hub is unknown; monkey-patch before the first member starts")
-    _home.loop.run_callback_threadsafe(gevent.spawn, function)
+    _home.loop.run_callback_threadsafe(sys.modules["gevent"].spawn, function)
 
 
 def find_waiter() -> AbstractContextManager[Waiter] | None:

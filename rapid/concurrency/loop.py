@@ -22,7 +22,6 @@ class Loop(asyncio.SelectorEventLoop):
 
     def __init__(self, call_on_thread: CallOnThread, selector: BaseSelector | None = None) -> None:
         self._call_on_thread = call_on_thread
-        green.keep_hub()
         super().__init__(selector or selectors.DefaultSelector())
 
     def time(self) -> float:

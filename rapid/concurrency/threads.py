@@ -42,6 +42,7 @@ def start_thread(function: Callable[[], object], name: str, *, inherits: bool = 
     """
     if not green.has_green_threads():
         return _start_standard(function, name, inherits)
+    green.remember_hub()  # two threads that load the first hub at once deadlock in its import
     thread = _BareThread(function, name)
     originals.thread.start_new_thread(_run_as_own, (thread.run,))
     with suppress(RuntimeError):

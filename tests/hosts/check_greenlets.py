@@ -22,13 +22,17 @@ def create_member(folder):
 
 
 @pytest.mark.parametrize("patch", PATCHES)
-@pytest.mark.parametrize("case", ["contend", "discover"])
+@pytest.mark.parametrize("case", ["contend", "discover", "keep_socket"])
 def test_a_program_works(patch, case, start):
     require_end(start(f"python -m greenlets {patch} {case}"))
 
 
 def test_functions_of_the_application_share_its_sockets(start):
     require_end(start("python -m greenlets gevent share_sockets"))
+
+
+def test_a_threads_hub_is_not_the_first_and_is_freed(start):
+    require_end(start("python -m greenlets gevent use_hubs"))
 
 
 def test_the_process_exits_after_a_thread_that_waits_in_its_hub(start):

@@ -21,6 +21,7 @@ from contextlib import suppress
 
 import rapid
 from rapid import blocking, discovery
+from rapid.concurrency import originals, threads
 
 ANY = "127.0.0.1:0"
 
@@ -113,6 +114,44 @@ def share_sockets():
         done["job"].wait()  # without a timeout, so that the hub has nothing else to wait for
         cluster.watch(joined=lambda _: use("watch"))
         assert all(one.wait(45) for one in done.values())
+
+
+def keep_socket():
+    """A connection outlives the thread that has opened it, as in a pool."""
+    pool = []
+
+    def connect():
+        pool.extend(socket.socketpair())
+        time.sleep(0.001)
+
+    async def seeds():
+        await asyncio.to_thread(connect)
+        return [cluster.endpoint]
+
+    with (cluster := blocking.Cluster(ANY, seeds=seeds)):
+        pool[0].sendall(b"a")
+        assert pool[1].recv(1) == b"a"
+    for one in pool:
+        one.close()
+
+
+def use_hubs():
+    """Threads that load the first hub at once deadlock, and each hub must go with its thread."""
+
+    def start(*arguments):
+        assert count_hubs() >= 1
+        start_new_thread(*arguments)
+
+    def count_hubs():
+        gc.collect()
+        return sum(isinstance(one, green.hub.Hub) for one in gc.get_objects())
+
+    start_new_thread, originals.thread.start_new_thread = originals.thread.start_new_thread, start
+    for _ in range(3):
+        threads.start_thread(lambda: socket.getaddrinfo("localhost", 1), "look-up").join()
+    with green.Timeout(20):
+        while count_hubs() > 1:
+            time.sleep(0.1)
 
 
 def compute():
