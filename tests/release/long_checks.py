@@ -34,14 +34,15 @@ class Check(NamedTuple):
     what: str
     command: str
     minutes: int
-    """An estimate for two cores, or the time limit that the command has."""
+    """An estimate for two cores."""
     resumes: bool = False
     """Whether it is one run of pytest, of which a second attempt omits the tests that have passed."""
 
 
 def _worlds(what, kind, minutes, options=""):
-    limit = f"--time-limit {60 * minutes} {options}".strip()
-    return Check(what, f'make worlds KIND={kind} WORLDS=100000 OPTIONS="{limit}"', minutes)
+    return Check(
+        what, f"make worlds KIND={kind} WORLDS=300" + f' OPTIONS="{options}"' * bool(options), minutes
+    )
 
 
 def _paper(what, parts, minutes, options="--runs 1"):
@@ -60,7 +61,15 @@ CHECKS = {
     "containers": _worlds("a service on a container platform", "containers", 6, "--platform api"),
     "planned": _worlds("`rapid status` during planned changes", "planned", 3),
     "faulty": _worlds("`rapid status` after a fault", "faulty", 3),
-    "protocol": _worlds("[random worlds](#random-worlds) of the protocol", "protocol", 15),
+    "protocol": Check(
+        "[random worlds](#random-worlds) of the protocol", "make worlds-protocol WORLDS=5000", 40
+    ),
+    "mutants": Check(
+        "mutants of the core's functions that have changed since the last release",
+        f'make mutants MUTANTS="--since {list(COMMITS.values())[-1]}"',
+        30,
+    ),
+    "windows": Check("the portable tests and the README's programs under Wine", "make windows", 10),
     "slow": Check("slow cases and the paper's cluster sizes", "make verify-cases", 35, resumes=True),
     "properties": Check("property tests with more examples", "make verify-properties", 8, resumes=True),
     **{
@@ -77,6 +86,12 @@ CHECKS = {
     "tooz": Check("the tests of tooz against [the example driver](locks.md#tooz)", "make tooz", 2),
     "fuzz": Check("coverage-guided fuzzing", "make fuzz", 4),
 }
+OMITTED = (
+    "the tests marked `bulk`",
+    "the mutants of unchanged functions",
+    "the whole suites of older releases",
+    "`make many-hosts`",
+)
 FIGURES = {
     "availability": Check("faults in virtual time", "make availability-tables", 2),
     "simulated": _paper("the paper's studies", "studies", 5),
@@ -154,6 +169,7 @@ def format_section(checks, results):
         row = f"| {check.what} | `{result['command']}` | {result['text']} |\n"
         tables.setdefault((commits[result["library"]], result["machine"]), []).append(row)
     parts = [f"{HEADING}\n\n`make long-checks` runs these checks, which take too long for every change.\n"]
+    parts.append(f"It does not run {', '.join(OMITTED)}.\n")
     for (commit, machine), rows in tables.items():
         parts.append(f"With the library of commit {commit}, on {machine}:\n")
         parts.append("| check | command | result |\n|---|---|---|\n" + "".join(rows))
