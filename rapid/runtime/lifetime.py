@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from math import inf
 from types import TracebackType
-from typing import TYPE_CHECKING, NoReturn, Self
+from typing import TYPE_CHECKING, Any, NoReturn, Self
 
 from rapid.errors import (
     BindError,
@@ -207,15 +207,14 @@ class Lifetime:
             return
         before, self._feed.departs = self._feed.status, True
         budget, now = self._budget, asyncio.get_running_loop().time
-        began, agreed, run.leave_problem = now(), False, _INTERRUPTED
+        began, run.leave_problem = now(), _INTERRUPTED
         try:
             await self._hand_off(run.lease, budget.handoff)
             rest = max(budget.handoff - (now() - began), LAST_STEPS)
             await self._end_singletons(min(rest, self._options.settings.leave_timeout))
             budget = budget.spend(now() - began)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(min(budget.limit, run.longest_leave) + 1.0):
-                    agreed = await asyncio.wrap_future(run.leave(budget))
+            left = run.leave(budget)
+            agreed = await _ends_within(left, min(budget.limit, run.longest_leave) + 1.0) and left.result()
             problem, run.leave_problem = run.explain_failed_leave(now() - began), None
         finally:
             await self.close()
@@ -274,10 +273,7 @@ class Lifetime:
 
     async def _end_singletons(self, within: float) -> None:
         """End the singletons of this member before another member becomes the leader."""
-        try:
-            async with asyncio.timeout(within):
-                await asyncio.wrap_future(self._feed.close_priority())
-        except TimeoutError:
+        if not await _ends_within(self._feed.close_priority(), within):
             log.warning("a singleton has not ended in time; the member leaves all the same")
 
     def _explain_timeout(self) -> str:
@@ -286,6 +282,18 @@ class Lifetime:
         if view is None:
             return "joining did not finish in time"
         return f"the view holds {view.size} of the {self._options.bootstrap_expect} processes expected"
+
+
+async def _ends_within(future: Future[Any], seconds: float) -> bool:
+    """Return whether a future ends in time, or raise its error.
+
+    A member often leaves on a cancelled task, where ``asyncio.timeout`` fails before Python 3.11.3.
+    """
+    try:
+        await asyncio.wait_for(asyncio.wrap_future(future), seconds)
+    except TimeoutError:
+        return False
+    return True
 
 
 def _is_repeated(error: BaseException) -> bool:
