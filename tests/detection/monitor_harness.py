@@ -67,7 +67,8 @@ class Bench:
         self.delays = Delays(settings)
         self.links = self.delays.links
         self.is_busy = False
-        """Whether each timer counts as slightly late."""
+        """Whether each timer counts as late, by ``timer_delay``."""
+        self.timer_delay = 0.01
         self.probes: list[tuple[float, Endpoint]] = []
         self.checks: list[tuple[float, Endpoint, int]] = []
         """When the application was asked about which subject, for the probe of which number."""
@@ -105,7 +106,7 @@ class Bench:
         self.time.run(end)
 
     def _wake(self) -> None:
-        self.delays.on_timer(self.now - 0.01 * self.is_busy, self.now)
+        self.delays.on_timer(self.now - self.timer_delay * self.is_busy, self.now)
         self.follow(self.monitor.wake(self.now, changing=self.changing))
 
     def follow(self, steps: Sequence[Step]) -> None:

@@ -19,6 +19,7 @@ def delayed(rtt, size=60):
 @pytest.mark.parametrize(("rtt", "pause"), [(1.3, 8), (2.3, 12), (8.3, 16), (14.3, 16)])
 def test_probes_become_rarer_as_the_queues_grow(rtt, pause):
     bench = delayed(rtt)
+    bench.timer_delay = 0.07
     bench.run(200)
     *_, before, last = bench.sent(bench.one)
     assert (bench.delays.queueing, last - before) == pytest.approx((min(rtt - 0.3, 12), pause))
@@ -94,7 +95,7 @@ def test_an_unanswered_probe_is_resent_only_without_queues(rtt, copies):
 
 def test_the_limits_of_the_pause_follow_the_probe_interval():
     bench = Bench(60, settings=Settings.lan(probe_interval=2.0, probe_timeout=1.2))
-    bench.is_busy = True
+    bench.is_busy, bench.timer_delay = True, 0.14
     for subject in bench.subjects.values():
         subject.rtt = 28.6
     bench.run(400)

@@ -397,6 +397,8 @@ def test_after_an_outage_only_the_removal_of_a_silent_member_waits(case, waits):
     status = Status.LEAVING if case == "leaving" else Status.DOWN
     links.on_heard(at(1), 5.0, resent=False)
     alone.hears(5.0, 1, alerts=(alone.down(2)._replace(status=status),))
+    for voter in range(3, 7) if case == "leaving" else ():  # a leave needs a majority of the staying voters
+        alone.hears(5.0, voter)
     alone.run(13.9)
     assert (alone.epoch.agreement.proposal is None) is waits
     alone.run(14.2)
