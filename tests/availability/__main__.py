@@ -46,8 +46,16 @@ def export(version):
         files.extractall(folder, filter="data")
     if (folder / "rapid/testing/virtual_network.py").exists():
         shutil.copytree(ROOT / "rapid/testing", folder / "rapid/testing", dirs_exist_ok=True)
+        lend_threads(folder / "rapid/testing")
         use_former_paths(folder)
     return folder
+
+
+def lend_threads(kit):
+    """Give the kit its own copy of today's module for threads, which the release may lack."""
+    shutil.copytree(ROOT / "rapid/concurrency", kit / "concurrency")
+    for file in (kit / "network.py", *kit.glob("concurrency/*.py")):
+        file.write_text(file.read_text().replace("rapid.concurrency", "rapid.testing.concurrency"))
 
 
 def use_former_paths(folder):
