@@ -16,6 +16,12 @@ from .tool import ROOT
 
 PARTS = ("beside", "upgrade", "release", "rolling", "behaviour", "mixed", "tests")
 BRIEF = ("tests/proto",)
+BRIEF_WITH_OLDEST = (
+    *BRIEF,
+    "tests/transport",
+    "tests/runtime/test_cluster.py",
+    "tests/runtime/test_loop_thread.py",
+)
 WHOLE = ("tests/proto", "tests/runtime", "tests/transport")
 
 
@@ -77,7 +83,8 @@ def try_dependencies(options: argparse.Namespace) -> None:
                 print(f"{environment.name}: `make test` has the same versions", flush=True)
                 continue
             print(f"tests with {environment.name}:", flush=True)
-            if not environment.test(*(BRIEF if options.brief and number else WHOLE)):
+            brief = BRIEF if number else BRIEF_WITH_OLDEST
+            if not environment.test(*(brief if options.brief else WHOLE)):
                 failed.append(environment.name)
         if failed:
             raise SystemExit(f"tests fail with: {', '.join(failed)}")
