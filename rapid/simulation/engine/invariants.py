@@ -73,6 +73,8 @@ class Invariants:
         """Parent and cut of each decided view that no member has installed yet."""
         self._early: dict[tuple[Process, Epoch], Callable[[], None]] = {}
         """The checks that wait for the event of their view. A sole voter can decide twice in one step."""
+        self._latest: dict[Process, Configuration] = {}
+        """The last configuration of each process, in which it was a member or had a seat."""
         self._departed: set[tuple[ClusterId, NodeId]] = set()
         self._updates: dict[Endpoint, list[dict[str, str]]] = {}
         """The metadata that the application at each address has asked for, in order."""
@@ -196,6 +198,7 @@ class Invariants:
             self._check_new_configuration(process, before, configuration, cut)
         elif known != configuration.digest:
             self._fail("I1", f"{process} installs version {name[1]} with other contents than others did")
+        self._latest[process] = configuration
 
     def _check_order(self, process: Process, before: InstalledView | None, event: Installed) -> None:
         """Check I2 and I10: a view follows the previous one, unless a gap or a new cluster is justified."""
@@ -240,7 +243,7 @@ class Invariants:
             known = any(cluster_id == configuration.cluster_id for cluster_id, _ in self._digests)
             if known or not (configuration.version == configuration.size == 1 or self.forced):
                 self._fail("I6", f"{process} has version {name[1]}, which nobody decided")
-            inherited = before.configuration.values if before is not None and name[1] > 1 else ()
+            inherited = self._latest[process].values if process in self._latest and name[1] > 1 else ()
             if list(configuration.values) != list(inherited):
                 self._fail("values", f"{process} founds a cluster with other values than its predecessor's")
         if configuration.values and configuration.level < 3:
