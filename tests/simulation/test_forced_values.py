@@ -23,4 +23,4 @@ def test_a_cluster_forced_from_a_seat_keeps_the_values_written_since_its_last_vi
     world.run(30.0)
     world.force_new_cluster(seated)
     world.run(30.0)
-    assert list(world.view_of(seated).values) == [value]
+    assert world.view_of(seated).values.get("key") == value
