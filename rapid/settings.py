@@ -287,7 +287,7 @@ def _restore(settings: Settings, state: list[Any] | dict[str, Any]) -> None:
 
 
 # the decorators would replace these methods in the body of the class
-Settings.__getstate__, Settings.__setstate__ = _save, _restore  # type: ignore[attr-defined,method-assign,assignment]
+Settings.__getstate__, Settings.__setstate__ = _save, _restore  # type: ignore[attr-defined,method-assign,assignment]  # dataclass sets its own
 
 
 _CHECKS: tuple[tuple[str, Callable[[Settings, Any], bool], str], ...] = (

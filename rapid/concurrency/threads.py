@@ -142,7 +142,7 @@ def create_loop(kind: Callable[..., AbstractEventLoop] | None = None) -> Abstrac
         # loop that is created on the main thread takes the signal wake-up.
         loop = wait_for_result(call_on_thread(asyncio.new_event_loop, "rapid new loop"))
         with suppress(AttributeError):  # a loop in C has a clock of its own
-            loop.time = originals.monotonic  # type: ignore[method-assign]
+            loop.time = originals.monotonic  # type: ignore[method-assign]  # on this loop only
         return loop
     return Context().run(kind or Loop, call_on_thread)
 

@@ -31,7 +31,7 @@ class Rule(Enum):
 
 
 class ProcessFacts(NamedTuple):
-    """What a process outside a living cluster knows."""
+    """The knowledge of a process outside a living cluster."""
 
     is_eligible: bool
     """It votes, and neither ``cluster_id`` nor a state file binds it to a cluster."""
@@ -49,7 +49,7 @@ class ProcessFacts(NamedTuple):
 
 
 class ClusterFacts(NamedTuple):
-    """What a member knows of its cluster."""
+    """A member's knowledge of its cluster."""
 
     awaits_witness: bool
     has_embargo: bool
