@@ -193,6 +193,17 @@ def test_a_pod_that_the_node_controller_has_marked_unready_works_again(shop):
 
 
 @pytest.mark.timeout(900)
+def await_endpoint_controller(shop):
+    """After an outage, that controller updates a slice only once until its cache has caught up."""
+
+    def list_marks():
+        return {one["metadata"]["labels"].get("mark") for one in shop.node.slices}
+
+    for mark in "ab":
+        shop.kubectl("label", "--overwrite", "service/shop", f"mark={mark}")
+        shop.wait(lambda mark=mark: mark in list_marks())
+
+
 def test_a_long_wait_keeps_work_running_through_five_minutes_without_the_api_server(shop):
     before = shop.scale(2)
     shop.release(env=[{"name": "WITNESS_WAIT", "value": "12m"}])
@@ -203,6 +214,7 @@ def test_a_long_wait_keeps_work_running_through_five_minutes_without_the_api_ser
     time.sleep(30)  # the node controller may now mark the pods as lost, until the kubelet corrects that
     assert shop.scale(2) == before
     assert shop.terms() == terms, "no shard has stopped or moved"
+    await_endpoint_controller(shop)
     shop.kubectl("rollout", "undo", "deployment/shop")
     assert shop.scale(2) == before
     assert shop.problems() == problems
