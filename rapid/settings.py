@@ -361,3 +361,12 @@ def require_consistent(*, merge: bool, bootstrap_expect: int, cluster_id: object
             f"bootstrap_expect is {bootstrap_expect} and cluster_id is set: a process that joins an existing "
             "cluster does not start one; give one of the two",
         )
+
+
+STRETCH_FROM = 5.0
+"""The longest ``probe_interval`` that the transport's timeouts suit: that of ``Settings.wan()``."""
+
+
+def stretch(seconds: float, settings: Settings) -> float:
+    """Lengthen a timeout for slow settings, so that no connection is closed between two probes."""
+    return seconds * max(1.0, settings.probe_interval / STRETCH_FROM)

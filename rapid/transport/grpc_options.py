@@ -6,7 +6,8 @@ tests/transport/test_grpc_options.py observes their effects, with the oldest and
 
 from __future__ import annotations
 
-from rapid.settings import Settings
+from rapid.settings import Settings, stretch
+from rapid.transport.capacity import MAX_CONNECTIONS
 
 Options = list[tuple[str, int]]
 
@@ -33,13 +34,6 @@ CALL_FRAME = 1024 * 1024 + 4096
 threads, and reading a larger one would delay the protocol."""
 CALL_WINDOW = 2 * CALL_FRAME
 """Bytes that a peer may send on a stream before this member has read them. At 30 ms that is 66 MB/s."""
-STRETCH_FROM = 5.0
-"""The longest ``probe_interval`` that the transport's timeouts suit: that of ``Settings.wan()``."""
-
-
-def stretch(seconds: float, settings: Settings) -> float:
-    """Lengthen a timeout for slow settings, so that no connection is closed between two probes."""
-    return seconds * max(1.0, settings.probe_interval / STRETCH_FROM)
 
 
 def server_options(settings: Settings, connections: int) -> Options:
@@ -52,6 +46,9 @@ def server_options(settings: Settings, connections: int) -> Options:
         # a peer needs one stream, and may open the next while it is closing the last
         ("grpc.max_concurrent_streams", 2),
         ("grpc.max_allowed_incoming_connections", connections),
+        # by default gRPC cancels new streams once 1,000 wait for the interpreter, or one has waited for 30 s
+        ("grpc.server.max_pending_requests", MAX_CONNECTIONS),
+        ("grpc.server_max_unrequested_time_in_server", int(stretch(UNUSED_TIMEOUT, settings))),
         ("grpc.max_connection_idle_ms", _milliseconds(stretch(UNUSED_TIMEOUT, settings))),
         ("grpc.server_handshake_timeout_ms", _milliseconds(stretch(HANDSHAKE_TIMEOUT, settings))),
         # peers ping after some time without data, which gRPC must not treat as abuse

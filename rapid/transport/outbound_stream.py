@@ -14,8 +14,9 @@ from rapid.deprecated.wire import FRAME_TOO_LARGE
 from rapid.errors import IdentityError, WireError
 from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
+from rapid.settings import stretch
 from rapid.transport.capacity import Openings
-from rapid.transport.grpc_options import channel_options, stretch
+from rapid.transport.grpc_options import channel_options
 from rapid.transport.handshake import REFUSED, is_tls_mismatch
 from rapid.transport.resolver import Resolver, explained, is_address
 from rapid.transport.streams import ENDED, METHOD, SERVER_METADATA, Stream, StreamHost
@@ -163,11 +164,15 @@ class OutboundStream(Stream):
         self._reading = self._host.spawn(self._read())
 
     async def _await_greeting(self, usual: float, longest: float) -> bool:
-        """Wait for the stream to open. An overloaded member waits longer, since a retry would add load."""
+        """Wait for the stream to open. A retry would add load, and lose the queued messages.
+
+        The ``usual`` time grows with this member's overload. A peer that has connected gets the ``longest``.
+        """
         began = self._loop.time()
 
         def set_deadline() -> None:
-            deadline.reschedule(began + usual * self._host.patience())
+            if not has_connected(self._channel):
+                deadline.reschedule(began + usual * self._host.patience())
 
         async with asyncio.timeout(None) as deadline:
             timer = self._loop.call_later(usual, set_deadline)
@@ -251,6 +256,11 @@ async def resolve(resolver: Resolver, host: str, seconds: float) -> tuple[str, .
     if not addresses:
         raise UnresolvedError("its name does not resolve: it has no address")
     return addresses
+
+
+def has_connected(channel: Any) -> bool:
+    """Return whether gRPC's core has completed its handshake, which needs the peer's GIL only for TLS."""
+    return hasattr(channel, "get_state") and channel.get_state() is grpc.ChannelConnectivity.READY
 
 
 async def await_greeting(call: Any, seconds: float) -> tuple[Any, ...]:

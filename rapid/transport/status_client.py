@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from rapid.grpc_import import grpc
 from rapid.transport.grpc_options import call_channel_options
 from rapid.transport.handshake import is_tls_mismatch
-from rapid.transport.outbound_stream import await_greeting, explain, resolve
+from rapid.transport.outbound_stream import await_greeting, explain, has_connected, resolve
 from rapid.transport.reachability import simplify
 from rapid.transport.resolver import is_address
 from rapid.transport.status_service import STATUS_METHOD, WITH_MEMBERS
@@ -73,7 +73,7 @@ async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, wi
                         raise
                     last = problem
                 except (TimeoutError, asyncio.CancelledError):
-                    if last.failure is Failure.SILENT and _has_connected(channel):
+                    if last.failure is Failure.SILENT and has_connected(channel):
                         last = NoStatus(Failure.SILENT, f"no answer within {seconds:g} s{RUNS}")
                     raise
                 finally:
@@ -89,11 +89,6 @@ def _is_mapped_to_loopback(host: str, addresses: Sequence[str]) -> bool:
     """Return whether a name leads to loopback, as a host's own one does on Debian and Ubuntu."""
     is_name = not is_address(host) and host.lower() != "localhost"
     return is_name and all(ip_address(address).is_loopback for address in addresses)
-
-
-def _has_connected(channel: grpc.aio.Channel) -> bool:
-    """Return whether gRPC's core has completed its handshake, which needs the GIL only for TLS."""
-    return hasattr(channel, "get_state") and channel.get_state() is grpc.ChannelConnectivity.READY
 
 
 async def _ask(

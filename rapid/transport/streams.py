@@ -13,8 +13,7 @@ from rapid.overlay.member import Endpoint
 from rapid.proto.frames import MESSAGE_LIMIT, ByteBudget, FrameReader, FrameWriter, is_accepted
 from rapid.proto.pieces import Encoded
 from rapid.protocol.messages import Header, Message
-from rapid.settings import Settings
-from rapid.transport.grpc_options import stretch
+from rapid.settings import Settings, stretch
 from rapid.transport.rearming_timeout import RearmingTimeout
 
 if TYPE_CHECKING:

@@ -29,13 +29,13 @@ from rapid.proto.codec import Encoder, pad
 from rapid.proto.frames import FRAME_OVERHEAD, ByteBudget, accept_all
 from rapid.proto.pieces import Encoded, LargeMessage
 from rapid.protocol.messages import Header, JoinRequest, Message, ObserveRequest, Probe
-from rapid.settings import Settings
+from rapid.settings import Settings, stretch
 from rapid.transport import untraced
 from rapid.transport.aliases import Aliases
 from rapid.transport.busy_peers import RUNS_METHOD, BusyPeers
 from rapid.transport.capacity import Capacity, Openings, capacity
 from rapid.transport.free_port import try_bind
-from rapid.transport.grpc_options import Options, server_options, stretch
+from rapid.transport.grpc_options import Options, server_options
 from rapid.transport.handshake import CLOSED, explain_closure, handshake_problem, is_closure
 from rapid.transport.outbound_stream import OutboundStream, tcp_listens
 from rapid.transport.pure_protobuf import warn_of_pure_protobuf

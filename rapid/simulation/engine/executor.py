@@ -31,6 +31,7 @@ from rapid.protocol.outputs import (
     Send,
     VotersMissing,
 )
+from rapid.settings import stretch
 from rapid.simulation.engine.invariants import Invariants
 from rapid.simulation.engine.network import Network
 from rapid.simulation.engine.population import Population
@@ -381,7 +382,7 @@ class Executor:
         self._trace.add_change(what, process)
         if silent:
             return
-        recent = self._scheduler.now - IDLE_TIMEOUT
+        recent = self._scheduler.now - stretch(IDLE_TIMEOUT, host.settings)
         for other in self._population.hosts:
             peer = other.process
             if peer is None:

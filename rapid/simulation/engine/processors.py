@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from rapid.overlay.member import Endpoint
 from rapid.protocol.outputs import Installed, Notify, Output, Reply, Send
+from rapid.settings import stretch
 from rapid.simulation.engine.population import Population
 from rapid.simulation.engine.process import Process
 from rapid.simulation.engine.scheduler import Scheduler
@@ -248,7 +249,7 @@ class Machines:
         now = self._scheduler.now
         last = load.connections.get(peer)
         load.connections[peer] = now
-        if last is not None and now - last <= IDLE_TIMEOUT:
+        if last is not None and now - last <= stretch(IDLE_TIMEOUT, load.process.host.settings):
             return False
         load.new.add(peer)
         return True
