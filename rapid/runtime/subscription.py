@@ -31,6 +31,8 @@ CLOSE_GRACE = 1.0
 """Seconds that closing waits for a running call of ``watch``."""
 FUTURE_GRACE = 3.0
 """Seconds that ``watch`` waits for a returned future, which may as well last until its member's removal."""
+SENTINEL_SHIFT = 0.1
+"""Seconds after which a running call gets a new sentinel, because it may be waiting for all other tasks."""
 
 _own_call: ContextVar[Future[None] | None] = ContextVar("rapid watch call", default=None)
 
@@ -79,7 +81,7 @@ class Subscription:
         self._due: deque[Call] = deque()
         self._lasting: set[asyncio.Future[Any]] = set()
         self._ended = False
-        self._finished = asyncio.Event()
+        self._is_finished = False
 
     def begin(self) -> None:
         if not self._ended:
@@ -94,17 +96,29 @@ class Subscription:
         self._changes.close()
 
     def _goes_on(self) -> bool:
-        return not (self._finished.is_set() or is_cancelled(self._sentinel))
+        return not (self._is_finished or is_cancelled(self._sentinel))
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return self._context.run(create_held_task, work)
 
     def _post_sentinel(self) -> None:
         """Start a task that runs no callback. A shutdown cancels it together with the worker."""
-        self._sentinel = create_held_task(self._finished.wait())
+        self._relief = asyncio.Event()
+        self._sentinel = create_held_task(self._relief.wait())
         self._sentinel.add_done_callback(self._on_sentinel_ended)
 
+    def _begin_shift(self) -> None:
+        self._shift = asyncio.get_running_loop().call_later(SENTINEL_SHIFT, self._relieve_sentinel)
+
+    def _relieve_sentinel(self) -> None:
+        if not is_cancelled(self._sentinel):
+            self._relief.set()
+            self._post_sentinel()
+        self._begin_shift()
+
     def _on_sentinel_ended(self, sentinel: asyncio.Task[Any]) -> None:
+        if sentinel is not self._sentinel:
+            return
         worker = self._worker.task
         if sentinel.cancelled() and worker is not None and not (worker.done() or worker.cancelling()):
             self._post_sentinel()  # a callback has cancelled all tasks but its own
@@ -126,7 +140,8 @@ class Subscription:
             log.error("a subscription has ended", reason=str(error))
         finally:
             self._context = copy_context()  # later calls see the variables that earlier ones have set
-        self._finished.set()
+        self._is_finished = True
+        self._relief.set()
 
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
         """Make a call, and return whether the next may use the same task.
@@ -144,6 +159,7 @@ class Subscription:
                 warning = task.get_loop().call_later(
                     SLOW_CALL, _report_slow_call, callback, SLOW_CALL, remedy
                 )
+                self._begin_shift()
             return warning is not None
 
         with _admit(self._watches, callback) as is_admitted:
@@ -152,6 +168,7 @@ class Subscription:
             result, error = await attempt(callback, argument, is_awaited=is_awaited)
             if warning is not None:
                 warning.cancel()
+                self._shift.cancel()
             elif asyncio.isfuture(result) and not _is_task(result):
                 _, error = await attempt(self._wait_briefly, callback, result)
         is_stopped = is_cancelled(self._sentinel)

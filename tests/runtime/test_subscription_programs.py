@@ -7,6 +7,7 @@ from contextvars import ContextVar
 import anyio
 import pytest
 
+import rapid
 from rapid.testing import virtual
 
 
@@ -70,3 +71,18 @@ async def test_a_call_finishes_its_work_after_the_close(network, leaves):
     await member.close()
     await asyncio.sleep(10)
     assert steps == ["begun", "saved"]
+
+
+@pytest.mark.parametrize("leaves", [False, True])
+async def test_a_call_may_wait_for_all_other_tasks(leaves):
+    own, drained = asyncio.all_tasks(), asyncio.Event()
+
+    async def drain(_):
+        if leaves:
+            await member.leave()
+        await asyncio.gather(*asyncio.all_tasks() - own - {asyncio.current_task()})
+        drained.set()
+
+    async with rapid.Cluster("127.0.0.1:0") as member, asyncio.timeout(20):
+        member.subscribe(drain)
+        assert await drained.wait()
