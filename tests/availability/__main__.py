@@ -25,11 +25,13 @@ from tests.compat.releases import COMMITS
 ROOT = Path(__file__).parents[2]
 BUILD = ROOT / "build/availability"
 HERE = "main"
+COUNTS = {"evictions": "healthy removed", "interruptions": "interrupted", "floods": "flooded"}
 TOLERANCE = 1.15
 LEGEND = f"""
 A time is the median for which a faulty member stayed, with the longest in parentheses and the median of the
 views until then; "stays" is over a minute. Counts are sums over {{seeds}} seeds, and left out where they are
-0: healthy members that were removed, lost leases of healthy owners, and runs that did not heal unaided.
+0: healthy members that were removed, lost leases of healthy owners, members that flooded their gossip, and
+runs that did not heal unaided.
 "!" marks more than {TOLERANCE} times the best release's time, or more healthy members removed."""
 
 
@@ -79,7 +81,8 @@ def run(folder, first_seeds, seeds):
 
 def find_cache(version, name):
     """Return the file with a release's runs of a story. Its name changes with the code of the story."""
-    sources = [Path(__file__).with_name("membership.py"), Path(inspect.getfile(STORIES[name].func))]
+    sources = [Path(__file__).with_name(shared) for shared in ("membership.py", "realism.py")]
+    sources.append(Path(inspect.getfile(getattr(STORIES[name], "func", STORIES[name]))))
     if name in work.STORIES:
         sources += [ROOT / "tests/worlds/availability.py", *sorted((ROOT / "rapid/testing").rglob("*.py"))]
     key = hashlib.sha256(b"".join((name.encode(), *map(Path.read_bytes, sources)))).hexdigest()[:16]
@@ -123,7 +126,7 @@ def format_cell(runs):
             parts.append(f"stays in {stays.count(inf)} of {len(stays)}")
     if "frames" in runs[0]:
         parts.append(f"{median(one['frames'] for one in runs):.1f} frames/s each")
-    for name, text in ("evictions", "healthy removed"), ("interruptions", "interrupted"):
+    for name, text in COUNTS.items():
         if count := sum(one.get(name, 0) for one in runs):
             parts.append(f"{count} {text}")
     if count := sum(not one.get("healed", True) for one in runs):

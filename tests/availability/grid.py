@@ -21,6 +21,7 @@ from tests.availability.membership import (
     power_off,
     require_tcp,
 )
+from tests.availability.realism import delay_timers, time_out_stream
 
 WAIT = 90.0
 """Seconds after which the faulty member counts as staying."""
@@ -91,16 +92,40 @@ def outage(world, members):
     world.run(3.0)
 
 
-def stall(world, members):
-    """Each application holds the GIL for about 0.9 s in every second."""
+def stall(world, members, longest=1.0):
+    """Each application holds the GIL in one long call after the other, 0.1 s apart."""
 
     def hold(member):
         if world.processes_of(member)[-1].alive:
-            world.pause(member, seconds := world.rng.uniform(0.8, 1.0))
+            world.pause(member, seconds := longest * world.rng.uniform(0.8, 1.0))
             world.after(seconds + 0.1, partial(hold, member))
 
     for member in members:
         world.after(world.rng.random(), partial(hold, member))
+    world.run(8.0)
+
+
+def stall_some(world, members):
+    stall(world, world.rng.sample(members, len(members) // 3), 0.5)
+
+
+def load_unevenly(world, members):
+    """Half of the members take up to 20 ms for each message."""
+    for member in world.rng.sample(members, len(members) // 2):
+        world.slow(member, world.rng.uniform(0.0, 0.02))
+    world.run(8.0)
+
+
+def fail_streams(world, members):
+    """Each member loses a stream to a subject every 20 s, and learns of it within 2 s."""
+    view = world.newest
+
+    def fail_one():
+        receiver = world.rng.choice(view.subjects(sender := world.rng.choice(members)))
+        time_out_stream(world, sender, receiver, world.rng.uniform(0.0, 2.0))
+        world.after(world.rng.expovariate(len(members) / 20), fail_one)
+
+    fail_one()
     world.run(8.0)
 
 
@@ -128,6 +153,9 @@ BACKGROUNDS = {
     "outage": outage,
     "loss": lambda world, members: lose(0.3, world, tcp=True, seconds=15.0),
     "stalls": stall,
+    "some stall": stall_some,
+    "uneven": load_unevenly,
+    "streams": fail_streams,
     "starved": starve,
 }
 SIZES = 3, 5, 10, 50
@@ -136,6 +164,7 @@ SIZES = 3, 5, 10, 50
 def tell(fault, background, size, leased, seed):
     options = {"processors": make_processors()} if background == "starved" else {}
     world, members = form(size, seed, **options)
+    delay_timers(world, seed)
     leases, formed = Leases(world) if leased else None, world.now
     BACKGROUNDS[background](world, members)
     *others, victim = world.rng.sample(members, size)

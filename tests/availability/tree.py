@@ -7,8 +7,10 @@ from random import Random
 
 from rapid import Settings
 from rapid.simulation import ANY, Link, Uniform, World
+from tests.availability.grid import make_processors
 from tests.availability.membership import form, kill
-from tests.availability.weak_spots import measure
+from tests.availability.realism import deliver_in_pieces, time_out_stream
+from tests.availability.weak_spots import add_members, measure
 
 SIZE = 40
 
@@ -30,6 +32,33 @@ def fail_streams(seed):
         kill(world, victims, others)
 
     return count_floods(*form(SIZE, seed), 2, strike)
+
+
+def time_out_streams(seed):
+    """The same streams take their messages, and time out after a second."""
+
+    def strike(world, victims, others):
+        root = world.newest.voters[0]
+        for parent in world.newest.observers(root)[:5]:
+            time_out_stream(world, parent, root, 1.0)
+        kill(world, victims, others)
+
+    return count_floods(*form(SIZE, seed), 2, strike)
+
+
+def kill_after_bootstrap(size, seed):
+    """Two members are killed while the others open their connections, which takes two cores 6 s."""
+    cost = 0.6 / size
+    costs = dict.fromkeys(("connected", "accepted", "failed"), cost)
+    processors = make_processors(received=cost / 10, sent=cost / 10, **costs)
+    world = World(seed=seed, trace_limit=0, processors=processors)
+    members = add_members(world, size, size, seed)
+    world.start(members[0])
+    world.expect_agreement(within=10.0)
+    world.start()
+    world.expect_agreement(within=60.0)
+    world.run(2.0)
+    return count_floods(world, members, 2, kill)
 
 
 def stall_parents(seed):
@@ -67,7 +96,7 @@ def hurry_one(seed):
     return count_floods(world, members, 2, kill)
 
 
-def join_wave(running, joiners, seed):
+def join_wave(running, joiners, seed, pause=0.0):
     """Return as ``stayed`` how long the last joiner stays outside. The members' speeds differ."""
     world = World(seed=seed, trace_limit=0)
     members = world.add_members(running)
@@ -75,6 +104,8 @@ def join_wave(running, joiners, seed):
     world.expect_agreement(within=60.0)
     for member in world.rng.sample(members[1:], running // 5):
         world.slow(member, world.rng.uniform(0.0, 0.02))
+    if pause:
+        deliver_in_pieces(world, pause)
     version, before = world.newest.version, world.stats()["gossip_floods"]
     world.start([world.add(f"joiner{number}:7400", seeds=members[:1]) for number in range(joiners)], over=2.0)
     stayed = world.expect_agreement(within=60.0)
@@ -84,8 +115,11 @@ def join_wave(running, joiners, seed):
 
 STORIES = {
     "streams to the root fail": fail_streams,
+    "streams to the root time out": time_out_streams,
+    "a kill soon after a bootstrap of 150": partial(kill_after_bootstrap, 150),
     "parents in the tree stall": stall_parents,
     "half of the observers miss a kill": hide_kill,
     "one of 40 is impatient": hurry_one,
     "90 join 30": partial(join_wave, 30, 90),
+    "90 join 30, in slow pieces": partial(join_wave, 30, 90, pause=0.2),
 }
