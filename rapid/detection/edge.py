@@ -34,6 +34,7 @@ class Edge:
         "rings",
         "sent_at",
         "sequence",
+        "starts_slowly",
         "streak",
         "subject",
         "unanswered",
@@ -60,6 +61,8 @@ class Edge:
         """The number of unanswered probes still to ignore because the subject is new."""
         self.deferred: float = 0
         """By how many intervals the next probe was deferred; infinite when it is urgent."""
+        self.starts_slowly: bool = False
+        """The first probe waits for those of other new edges, or is unanswered; see :mod:`slow_start`."""
         self.acked: bool = False
         """The subject has acknowledged this probe."""
         self.passed: bool = False

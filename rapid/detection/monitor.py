@@ -9,6 +9,7 @@ from math import floor, inf
 from random import Random
 from typing import NamedTuple
 
+from rapid.detection import slow_start
 from rapid.detection.alert import AlertReason
 from rapid.detection.backoff import backoff
 from rapid.detection.delays import MAX_SKIPPED_PROBES, Delays
@@ -29,15 +30,6 @@ BACKOFF_AFTER = 2
 """The probes of a faulty, silent subject that keep the usual pace, so that a short outage ends promptly."""
 LONGEST_PAUSE = 3
 """The most intervals between two probes of such a subject. It then gets fewer than when it was reliable."""
-BULK_JOIN = 30
-"""The number of new members in one view above which the first probes of new subjects are delayed."""
-BULK_JOIN_PER_INTERVAL = 100
-"""The number of further new members that delays the first probes by one interval."""
-BULK_JOIN_LONGEST_INTERVAL = 2.0
-"""Longer intervals count as this many seconds there, because a view does not spread more slowly with them."""
-BULK_JOIN_MAX_INTERVALS = 5.0
-"""The maximum delay of first probes, in intervals. They open connections, which on a shared machine would
-delay the view for the other members."""
 TIMEOUT_PER_MEMBER = 0.01
 """Seconds of ``probe_timeout`` for each member that shares a tick. A group that runs on one machine must
 finish its burst of probes well within the timeout."""
@@ -150,7 +142,7 @@ class Monitor:
     ) -> None:
         """Monitor the subjects of a new configuration; edges to the same processes keep their history.
 
-        ``joined`` is the number of new members. When there are many, the first probes of new edges wait.
+        ``joined`` is the number of new members. Many delay the first probes; see :mod:`slow_start`.
         ``others`` are probed as well, and never reported. ``after_failure`` says that the view has removed a
         failed member: a busy member then goes on deferring probes, while the decision reaches the others.
         """
@@ -159,7 +151,8 @@ class Monitor:
         watched = configuration.subjects(me) if me in configuration else ()
         returned = {endpoint for endpoint in self._seats if endpoint in configuration}
         self._seats = [seat.endpoint for seat in configuration.seats]
-        first_probe = self._schedule_first_probes(joined, now)
+        spread = slow_start.estimate_spread(joined, self._settings.probe_interval)
+        first_probe = self._next_tick(now + spread)
         if after_failure:  # only a probe can cause the next such view, so the deferrals cannot add up
             first_probe = max(first_probe, self._next_tick(now + self._defer_while_busy(now)))
         edges: dict[Endpoint, Edge] = {}
@@ -173,18 +166,12 @@ class Monitor:
             edge.subject, edge.rings = subject, rings  # it may have been updated
             edges[endpoint] = edge
         kept = {endpoint for endpoint, edge in edges.items() if self.edges.get(endpoint) is edge}
+        if joined > slow_start.SLOW_START:
+            new = [edge for endpoint, edge in edges.items() if endpoint not in kept]
+            slow_start.begin(new, spread, self._settings.probe_interval, self._share, now)
         self._delays.watch(self._size, kept, edges.keys() - kept)
         self.edges = edges
         self._rebuild_heap()
-
-    def _schedule_first_probes(self, joined: int, now: float) -> float:
-        """Return when to probe new subjects. After a bulk join, members open those connections in turn."""
-        interval = self._settings.probe_interval
-        rest = max(0, joined - BULK_JOIN) / BULK_JOIN_PER_INTERVAL * min(interval, BULK_JOIN_LONGEST_INTERVAL)
-        if rest <= interval:
-            return self._next_tick(now + rest)
-        latest = now + min(rest, BULK_JOIN_MAX_INTERVALS * interval) + interval
-        return latest - self._share * min(rest, 2 * interval)
 
     def _defer_while_busy(self, now: float) -> float:
         """Defer the probes of reliable subjects anew, in proportion to the lag. Return for how long."""
@@ -346,7 +333,9 @@ class Monitor:
         """Take an edge's next step: start a probe, resend it, or count it as failed."""
         if edge.phase == IDLE:
             is_reliable = edge.streak >= STABLE_AFTER or 0 < edge.streak == edge.outcomes
-            if is_reliable and edge.deferred < deferrals:
+            # a connection may reveal a further failure, so only a busy member puts it off
+            is_costly = edge.starts_slowly and self._delays.skipped_probes(now)
+            if (is_reliable or is_costly) and edge.deferred < deferrals:
                 edge.deferred += 1
                 self._schedule(edge, edge.at + self._settings.probe_interval)
             else:
@@ -379,6 +368,9 @@ class Monitor:
         """Record a successful probe and schedule the next one."""
         edge.misses_allowed = edge.repeats = 0
         edge.streak, edge.refused_at = edge.streak + 1, inf
+        if edge.starts_slowly:
+            edge.streak = STABLE_AFTER  # all edges of the cluster are new, and would double its probes
+            self._start_next(edge, now + slow_start.PAUSE_PER_ROUND_TRIP * (now - edge.sent_at))
         interval = self._settings.probe_interval
         edge.record(True, now, interval)
         endpoint = edge.subject.endpoint
@@ -396,6 +388,8 @@ class Monitor:
         edge."""
         settings = self._settings
         self._delays.on_failure(edge, now, is_silent=reason is AlertReason.SILENT)
+        if edge.starts_slowly:
+            self._start_next(edge, now)
         stable, edge.streak = edge.streak >= STABLE_AFTER, 0
         refused = reason is AlertReason.REFUSED
         if edge.misses_allowed and now < self._restart_grace_until and may_resume(edge.subject):
@@ -421,6 +415,12 @@ class Monitor:
             failing = sum(other.outcomes > 0 and not other.streak for other in self.edges.values())
             # a subject with a state file keeps the time of the batch for its restart
             self._steps.append(Faulty(edge, refused and failing == 1 and not may_resume(edge.subject)))
+
+    def _start_next(self, probed: Edge, at: float) -> None:
+        """End an edge's turn in the slow start, and bring the next one's forward."""
+        probed.starts_slowly = False
+        if (edge := slow_start.find_next(self.edges.values())) is not None and at < edge.at:
+            self._schedule(edge, at)
 
     def _record_failure(self, edge: Edge, reason: AlertReason, now: float) -> None:
         endpoint, refused = edge.subject.endpoint, reason is AlertReason.REFUSED

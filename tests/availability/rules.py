@@ -138,10 +138,18 @@ OVERLOAD = [
     ),
     Rule(
         "First probes wait after a bulk join.",
-        MONITOR + "_schedule_first_probes",
+        "detection.slow_start:estimate_spread",
         "joined - BULK_JOIN",
         "0",
         FOURFOLD,
+        seeds=4,
+    ),
+    Rule(
+        "Connections then open one at a time.",
+        MONITOR + "configure",
+        "joined > slow_start.SLOW_START",
+        "False",
+        "a kill soon after a bootstrap of 150",
         seeds=4,
     ),
     Rule(

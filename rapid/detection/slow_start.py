@@ -1,0 +1,44 @@
+"""When a member first probes its new subjects after a bulk join.
+
+Each first probe opens a connection, which costs as much as six answered probes. Where members share machines,
+N x K connections at once delay the view for those that lack it, and the next failure's reports. So a member
+waits for the view to spread, and then connects to one subject at a time, at the pace of the answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from rapid.detection.edge import Edge
+
+BULK_JOIN = 30
+"""The number of new members in one view above which the first probes wait."""
+JOINERS_PER_INTERVAL = 100
+"""So many further new members delay them by an interval."""
+LONGEST_INTERVAL = 1.5
+"""Longer intervals count as this many seconds there, because a view does not spread more slowly with them."""
+LONGEST_DELAY = 5.0
+"""The limit of that delay, in intervals."""
+SLOW_START = BULK_JOIN + JOINERS_PER_INTERVAL
+"""The number of new members above which a member connects to one subject at a time."""
+PAUSE_PER_ROUND_TRIP = 8
+"""The next connection waits so many times as long as the last one has taken, which keeps the queues short."""
+
+
+def estimate_spread(joined: int, interval: float) -> float:
+    """Return the seconds in which a view reaches so many new members."""
+    return max(0, joined - BULK_JOIN) / JOINERS_PER_INTERVAL * min(interval, LONGEST_INTERVAL)
+
+
+def begin(edges: Iterable[Edge], spread: float, interval: float, share: float, now: float) -> None:
+    """Line up new edges, an interval apart. ``share``, from 0 to 1, is this member's place among all."""
+    latest = now + min(spread, LONGEST_DELAY * interval) + interval
+    for turn, edge in enumerate(edges):
+        edge.at = latest - share * min(max(spread, interval), 2 * interval) + turn * interval
+        edge.starts_slowly = True
+
+
+def find_next(edges: Iterable[Edge]) -> Edge | None:
+    """Return the edge whose turn it is; None while one is connecting, or all have been probed."""
+    waiting = [edge for edge in edges if edge.starts_slowly]
+    return waiting[0] if waiting and not any(edge.sequence for edge in waiting) else None

@@ -1,0 +1,97 @@
+"""After a bulk join, a member connects to one subject at a time, and to all of them in a bounded time."""
+
+from itertools import pairwise
+
+import pytest
+
+from rapid.detection import slow_start
+from rapid.settings import Settings
+from tests.availability import tree
+from tests.availability.membership import form
+from tests.detection.monitor_harness import Bench, at
+
+
+def start(joined=230, rtt=0.001, **options):
+    bench = Bench(size=100, **options)
+    bench.monitor.stop()
+    bench.monitor.configure(bench.configuration, at(0), 0.0, joined)
+    for subject in bench.subjects.values():
+        subject.rtt = rtt
+    return bench
+
+
+def list_gaps(bench):
+    """Return the seconds between the first probes, in the order of the rings."""
+    bench.run(30.0)
+    return [round(b - a, 6) for a, b in pairwise(bench.sent(subject)[0] for subject in bench.subjects)]
+
+
+@pytest.mark.parametrize(("joined", "rtt", "gap"), [(130, 0.01, 0), (131, 0.01, 0.09), (131, 0.25, 1)])
+def test_the_answers_set_the_pace_down_to_one_connection_per_interval(joined, rtt, gap):
+    assert set(list_gaps(start(joined, rtt))) == {gap}
+
+
+@pytest.mark.parametrize(("fault", "gap"), [("refuses_from", 0.001), ("silent_from", 0.6)])
+def test_a_dead_subject_holds_the_next_up_for_one_probe_and_is_found(fault, gap):
+    bench = start()
+    setattr(bench.subjects[bench.one], fault, 0.0)
+    first, *others = list_gaps(bench)
+    assert (first, set(others), list(bench.verdicts)) == (gap, {0.009}, [bench.one])
+
+
+@pytest.mark.parametrize(("is_busy", "waits"), [(False, False), (True, True)])
+def test_only_a_busy_member_lets_a_view_change_go_first(is_busy, waits):
+    bench = start()
+    bench.changing, bench.is_busy, bench.timer_delay = True, is_busy, 0.1
+    assert (max(list_gaps(bench)) > 0.9) is waits
+
+
+def test_a_reported_subject_is_probed_out_of_turn():
+    bench = start()
+    bench.monitor.check(last := list(bench.subjects)[-1], 0.0)
+    bench.run(0.005)
+    assert bench.probes == [(0.0, last)]
+
+
+def test_no_connection_is_brought_forward_while_another_opens():
+    bench = start(rtt=0.2)
+    bench.subjects[bench.other].rtt = 0.001
+    for subject in bench.other, list(bench.subjects)[-1]:
+        bench.monitor.check(subject, 0.0)
+    bench.run(0.5)
+    assert len(bench.probes) == 2
+
+
+def test_one_answer_halves_the_probes():
+    bench = start()
+    bench.run(12.0)
+    assert {round(b - a, 6) for a, b in pairwise(bench.sent(bench.one)[1:])} == {2}
+
+
+@pytest.mark.parametrize(
+    ("joined", "interval", "earliest", "latest"),
+    [(180, 1, 1, 2.5), (2030, 1, 4, 6), (2030, 10, 20, 40), (230, 10, 3, 13)],
+)
+def test_members_begin_in_turn_once_the_view_has_spread(joined, interval, earliest, latest):
+    edge = next(iter(start(settings=Settings(probe_interval=interval)).monitor.edges.values()))
+    for share, expected in (1.0, earliest), (0.0, latest):
+        slow_start.begin([edge], slow_start.estimate_spread(joined, interval), interval, share, 100.0)
+        assert edge.at == pytest.approx(100 + expected)
+
+
+@pytest.mark.verify
+@pytest.mark.parametrize("seed", range(3))
+def test_a_kill_among_the_opening_connections_takes_one_view_and_no_flood(seed):
+    figures = tree.kill_after_bootstrap(150, seed)
+    assert (figures["views"], figures["floods"], figures["evictions"]) == (1, 0, 0)
+
+
+@pytest.mark.verify
+@pytest.mark.parametrize(("silent", "seconds"), [(False, 10.0), (True, 25.0)])
+def test_a_fifth_fails_in_the_instant_of_the_first_view(silent, seconds):
+    world, members = form(3, 0)
+    world.start(crowd := [world.add(f"joiner{number}:7400", seeds=members[:1]) for number in range(150)])
+    world.expect_agreement(10.0)
+    world.crash(crowd[:30], silent=silent)
+    world.expect_agreement(seconds)
+    assert (world.newest.size, world.counts["Evicted"]) == (123, 0)
