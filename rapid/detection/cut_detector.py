@@ -127,8 +127,12 @@ class CutDetector:
             if reports.suppressed or reports.dismissed or reports.expired
         }
 
+    def expect(self, joiners: Iterable[Endpoint]) -> None:
+        """Record the joiners of a proposal that comes without their alerts."""
+        self._joiners.update(dict.fromkeys(joiners))
+
     def expects(self, endpoint: Endpoint) -> bool:
-        """Return whether a joiner at this address was reported."""
+        """Return whether a joiner at this address was reported or proposed."""
         return endpoint in self._joiners
 
     def knows(self, alert: Alert) -> bool:
@@ -276,7 +280,7 @@ class CutDetector:
     @property
     def concerns_members(self) -> bool:
         """Whether any report is about a join or a removal."""
-        return len(self._subjects) > len(self._updates)
+        return bool(self._joiners) or len(self._subjects) > len(self._updates)
 
     @property
     def refusing(self) -> list[SubjectReports]:
@@ -382,7 +386,7 @@ class CutDetector:
 
     @property
     def empty(self) -> bool:
-        return not (self._subjects or self.writes)
+        return not (self._subjects or self.writes or self._joiners)
 
     @property
     def is_building(self) -> bool:

@@ -117,7 +117,7 @@ def _is_ipv6(host: str) -> bool:
     return True
 
 
-PROTOCOL_LEVEL = 7
+PROTOCOL_LEVEL = 8
 """The level of the protocol that this version speaks."""
 LEVEL_0_1 = 2
 """The level of version 0.1: members that do not vote, updates and leases."""
@@ -131,6 +131,8 @@ LEVEL_0_5 = 6
 """The level of version 0.5; docs/design.md lists its features."""
 LEVEL_0_6 = 7
 """The level of version 0.6; docs/design.md lists its features."""
+LEVEL_0_7 = 8
+"""The level of version 0.7; docs/design.md lists its features."""
 SENDER_KEY = "rapid.sender"
 """In the metadata of a process that rings and leaders skip: it has joined only to send an adapter's messages,
 or it is sick. Version 0.4 knows this key, and so derives the same owners from a view with sick members."""

@@ -196,15 +196,14 @@ class Membership:
     def announce(self, cut: Cut) -> None:
         """Send the decision to some neighbours, without the contents to those that have them, and to the
         members that this one has to notify."""
-        mine, gossip = self.configuration, self.epoch.gossip
+        mine = self.configuration
         short, whole = (
             Decided(self._context.me, mine.cluster_id, mine.version, cut.digest, contents)
             for contents in (None, cut)
         )
         if self.epoch.votes:
             informed = self.epoch.informed(cut)
-            neighbours = audience.announced(gossip.neighbours, self._context.me)
-            for neighbour in self.epoch.agreement.led or neighbours:
+            for neighbour in self.epoch.list_audience(cut):
                 self._context.outbox.send(neighbour, short if neighbour in informed else whole)
         me = self._context.me
         for endpoint in dict.fromkeys(

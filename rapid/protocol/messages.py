@@ -188,8 +188,8 @@ class ObserveRequest:
 class Joiners:
     """Joiners that wait for the view after ``version``.
 
-    A seed asks the receiver to probe them. With ``verified`` the sender reports that they have answered, and
-    with ``checked`` that they have passed its application's health check.
+    A seed asks a joiner to probe them, or the collector to wait for them. With ``verified`` the sender
+    reports that they have answered, and with ``checked`` that they have passed its health check.
     """
 
     sender: Endpoint

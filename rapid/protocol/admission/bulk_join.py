@@ -8,7 +8,7 @@ from functools import partial
 from math import inf
 
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_2, ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import LEVEL_0_2, LEVEL_0_7, ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission import replies
 from rapid.protocol.admission.cohort import Ward
 from rapid.protocol.admission.crowd import Crowd
@@ -31,7 +31,8 @@ class BulkJoin:
 
     A seed has its joiners verified by a :class:`Sponsor` tree, and passes them *upstream*: a member to the
     collector, which is the first voter, and a process that is still joining to the peer that it has asked.
-    The collector reports them together. The first view then travels down the trees.
+    The collector reports them together. The first view then travels down the trees. Whole trees are verified
+    at once, seconds apart, so a member also *announces* each joiner, and the collector waits for it.
 
     A seed that is not a member yet answers for the cluster that it has asked itself. ``answer`` handles a
     waiting joiner's request once this process is a member.
@@ -89,6 +90,8 @@ class BulkJoin:
             return False
         if sponsor.enlist(joiner, token, now):
             self._expect(joiner.endpoint, now)
+            if self._epoch is not None and self._epoch.configuration.level >= LEVEL_0_7:
+                sponsor.unannounced.append(Member(joiner.endpoint, joiner.node_id))
         self._settle(now)
         return True
 
@@ -109,7 +112,7 @@ class BulkJoin:
         return False
 
     def on_joiners(self, message: Joiners, now: float) -> None:
-        """Handle a seed's assignment of wards, or a report of verified joiners."""
+        """Handle a seed's assignment of wards, its announcement, or a report of verified joiners."""
         context, sender = self._context, message.sender
         sponsor = self._sponsor_for(message.cluster_id, message.version)
         joiners = tuple(filter(self._may_admit, message.members))
@@ -120,10 +123,13 @@ class BulkJoin:
         elif message.verified and (ward := sponsor.cohort.at(sender)) is not None:
             sponsor.on_report(joiners, message.checked, ward, now)
             self._postpone_repair(now)
-        elif message.verified and self._epoch is not None and sender in self._epoch.configuration:
+        elif self._epoch is None or sender not in self._epoch.configuration:
+            context.stats["late_joiners"] += 1
+        elif message.verified:
             sponsor.verified += joiners
         else:
-            context.stats["late_joiners"] += 1
+            for joiner in joiners:
+                self._intake.expect(joiner.endpoint, now)
         self._settle(now)
 
     # -- probes and time
@@ -238,7 +244,7 @@ class BulkJoin:
     def _settle(self, now: float) -> None:
         """Pass verified joiners on, and compute ``due``."""
         sponsor = self._sponsor
-        if sponsor is not None and sponsor.verified:
+        if sponsor is not None and (sponsor.verified or sponsor.unannounced):
             self._pass_on(sponsor, now)
         else:
             self._report_at = inf
@@ -254,9 +260,10 @@ class BulkJoin:
             self._report_at = min(self._report_at, now + self._context.settings.join_idle_window)
             if now < self._report_at and (sponsor.expects_more or self.size):
                 return
-            for message in sponsor.messages(sponsor.verified, verified=True):
+            announcements = sponsor.messages(sponsor.unannounced, verified=False)
+            for message in *announcements, *sponsor.messages(sponsor.verified, verified=True):
                 self._context.outbox.send(upstream, message)
-        sponsor.verified, self._report_at = [], inf
+        sponsor.verified, sponsor.unannounced, self._report_at = [], [], inf
 
     def _replay(self, answer: Answer) -> Iterator[Callable[[float], None]]:
         return (partial(answer, request, token) for request, token, _ in self.crowd.arrivals())

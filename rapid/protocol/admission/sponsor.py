@@ -41,6 +41,8 @@ class Sponsor:
         self._probes = JoinerProbes(context.settings, checks=context.options.checks)
         self._roots_at = inf
         self.verified: list[Member] = []
+        self.unannounced: list[Member] = []
+        """The wards of which the caller has yet to tell the collector."""
 
     @property
     def due(self) -> float:

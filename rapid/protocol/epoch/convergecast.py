@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from math import inf
 
 from rapid.consensus.statements import FAST, Vote
-from rapid.detection.alert import Alert, AlertReason
+from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.delays import MAX_PATIENCE
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import Endpoint
+from rapid.overlay.member import LEVEL_0_7, Endpoint
+from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.agreement import hold_up
 from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, GossipEntry
@@ -23,6 +24,8 @@ from rapid.protocol.outputs import Flooded
 
 PROPOSAL_FANOUT = 3
 """The number of subjects to which a member passes a proposal. It only has to reach a fast quorum."""
+UNTOLD = 0.001
+"""The accepted chance that a cut removes all who would tell some member of it. A probe then tells it."""
 
 
 class Convergecast:
@@ -115,6 +118,20 @@ class Convergecast:
         if len(reported) > len(self._detector.failing):
             until += self._delays.gossip_pause(now)
         return until if until > now else inf
+
+    def admits_crowd(self, cut: Cut) -> bool:
+        """Return whether members vote for this proposal as it is, without the alerts of its joiners.
+
+        The collector makes those alerts alone, so they prove no more than its proposal, and cost far more.
+        """
+        return len(cut.joined) > CROWD and self._configuration.level >= LEVEL_0_7
+
+    def list_followers(self, cut: Cut) -> list[Endpoint]:
+        """Return the subjects that got the proposal from here, if the decision need reach no others."""
+        size = self._configuration.size
+        is_enough = size * (len(cut.removed) / size) ** PROPOSAL_FANOUT < UNTOLD
+        is_intact = self.is_active and len(self.informed) == PROPOSAL_FANOUT
+        return sorted(self.informed) if is_enough and is_intact else []
 
     def on_batch(self, batch: GossipBatch, now: float) -> None:
         """Handle a peer's batch before its entries."""
@@ -284,6 +301,8 @@ class Convergecast:
     def _pass_on(self, cut: Cut, source: Endpoint | None, healthy: list[Endpoint]) -> None:
         """Send a proposal with its alerts. Other alerts stay behind, because they could block its voters."""
         alerts = [alert for alert in self._gossip.alerts if not self._is_needed(alert)]
+        if self.admits_crowd(cut):
+            alerts = [alert for alert in alerts if alert.status is not Status.UP]
         targets = [subject for subject in healthy[:PROPOSAL_FANOUT] if subject != source]
         self._gossip.send_collected([*alerts, cut], targets)
         self.informed = set(healthy[:PROPOSAL_FANOUT])
@@ -311,17 +330,24 @@ def find_parent(
 ) -> Endpoint | None:
     """Return the subject that a breadth-first search from the root along the observers reaches first.
 
-    All members search in the same order, so their choices form a tree with at most K children per member. The
-    search ends after about N/K² members.
+    All members search in the same order, so their choices form a tree with at most K children per member.
+    Each member's neighbours cost K sorted blocks of the rings, so the search takes its last step from this
+    end. It then looks up K + N/K³ members instead of N/K².
     """
     if root in subjects:
         return root
+    goals = {further for subject in subjects for further in configuration.subjects(subject)}
+    last = next(filter(goals.__contains__, _search(configuration, root)), None) if goals else None
+    return None if last is None else next(one for one in configuration.observers(last) if one in subjects)
+
+
+def _search(configuration: Configuration, root: Endpoint) -> Iterator[Endpoint]:
+    """Yield the members breadth first, along the observers."""
+    yield root
     seen, queue = {root}, deque([root])
-    while queue and subjects:
+    while queue:
         for observer in configuration.observers(queue.popleft()):
-            if observer in subjects:
-                return observer
             if observer not in seen:
+                yield observer
                 seen.add(observer)
                 queue.append(observer)
-    return None

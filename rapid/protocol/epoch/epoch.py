@@ -226,6 +226,11 @@ class Epoch:
             informed |= self._convergecast.informed
         return informed
 
+    def list_audience(self, cut: Cut) -> Sequence[Endpoint]:
+        """Return the voters that this one tells of the decision."""
+        followers = () if self._convergecast is None else self._convergecast.list_followers(cut)
+        return self.agreement.led or followers or audience.announced(self.gossip.neighbours, self._me)
+
     def on_leased(self, now: float) -> None:
         """Record that a majority has granted this member a lease, perhaps through another member."""
         if self.votes:
@@ -319,6 +324,8 @@ class Epoch:
             self._writes.add(write, source, now)
         if self.agreement.receive(batch, now):
             self._quorum_check.classic_round(now)
+        if batch.proposals:
+            self._proposer.on_proposals()
         is_awaited = self._proposer.on_heard(source, now)
         # most batches have nothing new
         if is_awaited or self.gossip.count != count or self.agreement.instance.pending_messages:

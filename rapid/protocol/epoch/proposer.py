@@ -62,6 +62,7 @@ class Proposer:
         self._crowded_after = now + CROWDED_AFTER
         self._routine_since = inf
         """When the first update or write arrived."""
+        self._crowd: Cut | None = None
         self._delay = Timer()
         self._routine_timeout = Timer()
         self._joiner_timeout = Timer()
@@ -105,6 +106,13 @@ class Proposer:
             self._delay.stop()
         elif has_news:
             self._delay.due = self._convergecast.delay_proposal(now)
+
+    def on_proposals(self) -> None:
+        """Follow the first proposal of a peer if it admits a crowd, which the detector does not learn of."""
+        first, tree = next(iter(self._agreement.proposals.values()), None), self._convergecast
+        if self._crowd is None and first is not None and tree is not None and tree.admits_crowd(first):
+            self._crowd = first
+            self._detector.expect(joiner.endpoint for joiner in first.joined)
 
     def on_flood(self, now: float) -> None:
         """Stop leaving the proposal to the root."""
@@ -173,6 +181,8 @@ class Proposer:
             detector.hurry()  # another voter has stopped waiting
         detector.pass_over(self.departures.silent_heirs)
         cut = detector.propose_step()
+        if self._crowd is not None:
+            cut = self._crowd
         if cut is None and now >= self._crowded_after and detector.is_crowded:
             cut = Cut.of()
         self._stats["implicit_alerts"] += detector.implicit - inferred

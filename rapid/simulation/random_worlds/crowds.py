@@ -15,8 +15,8 @@ from rapid.simulation.world import World
 class Crowds(RandomWorld):
     """A crowd joins through a few seeds, which are members already or start with it.
 
-    Some joiners fail just when they report their wards or pass the view on. Later, some members crash. Every
-    process that is left has to be in the one cluster.
+    Some joiners fail just when they report their wards or pass the view on. Later, some members crash,
+    perhaps while a second crowd joins. Every process that is left has to be in the one cluster.
     """
 
     stream = "crowds"
@@ -49,6 +49,11 @@ class Crowds(RandomWorld):
         self.begin_fault(CRASH)
         crashed = rng.sample([one for one in self.crowd if one not in self.failed], rng.randint(1, 4))
         self.failed += crashed
+        if rng.random() < 0.5:
+            self.begin_fault(SECOND_CROWD)
+            self.crowd += (second := world.add_members(rng.randint(34, 40), seeds=self.seeds))
+            world.start(second)
+            world.run(rng.uniform(0.0, 0.5))
         world.crash(crashed, silent=rng.random() < 0.3)
         self._expect_survivors()
 
@@ -72,6 +77,7 @@ class Crowds(RandomWorld):
                 world.violated("crowd", f"{member} was left out: {world.summary()}")
 
 
+SECOND_CROWD = "a second crowd joins"
 CUT_OFF = "a sponsor is cut off"
 CRASH = "members of a crowd crash"
 SPONSOR_FAULTS: dict[str, Callable[[World, Endpoint], None]] = {
@@ -81,4 +87,4 @@ SPONSOR_FAULTS: dict[str, Callable[[World, Endpoint], None]] = {
     "a sponsor pauses": lambda world, member: world.pause(member, 3.0),
     "a sponsor gives up": World.leave,
 }
-CROWDS = (*SPONSOR_FAULTS, CRASH)
+CROWDS = (*SPONSOR_FAULTS, CRASH, SECOND_CROWD)

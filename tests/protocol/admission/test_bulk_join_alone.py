@@ -11,7 +11,7 @@ import pytest
 
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import LEVEL_0_6, LEVEL_0_7, ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.admission.bulk_join import AT_ONCE, BulkJoin
 from rapid.protocol.admission.cohort import WARDS
 from rapid.protocol.admission.crowd import CROWD
@@ -171,7 +171,7 @@ def test_another_member_gathers_its_wards_for_a_moment_and_reports_them_to_the_c
 
 
 @pytest.mark.parametrize(
-    ("sender", "options"), [(LAST, {"version": 6}), (joiner(9), {}), (LAST, {"verified": False})]
+    ("sender", "options"), [(LAST, {"version": 6}), (joiner(9), {}), (joiner(9), {"verified": False})]
 )
 def test_reports_for_another_version_or_from_strangers_are_counted_and_ignored(sender, options):
     process = Process(LAST)
@@ -183,7 +183,27 @@ def test_reports_for_another_version_or_from_strangers_are_counted_and_ignored(s
 def test_a_member_is_not_assigned_wards_by_the_collector():
     process = Process(FIRST)
     process.tell(FIRST, 50, verified=False)
-    assert (process.probed(), process.stats["late_joiners"]) == ([], 1)
+    assert (process.probed(), process.bulk.due) == ([], inf)
+
+
+@pytest.mark.parametrize(("level", "announces"), [(LEVEL_0_6, False), (LEVEL_0_7, True)])
+def test_a_seed_announces_each_joiner_once_to_a_collector_that_knows_of_that(level, announces):
+    process = Process(replace(FIRST, node_id=NodeId.draw(Random(0), level)), crowd=MANY)
+    for number in 0, 1, 0:
+        process.enlist(joiner(number))
+    process.run(1.2)
+    announcement = Send(FIRST.endpoint, Joiners(ME, CLUSTER, 7, (joiner(0), joiner(1))))
+    assert process.sent(Joiners) == [announcement] * announces
+
+
+def test_the_collector_waits_for_announced_joiners_and_admits_only_verified_ones():
+    process = Process(LAST)
+    process.tell(LAST, 50)
+    process.tell(LAST, 51, 52, verified=False)
+    process.run(1.35)
+    process.tell(LAST, 51, now=1.35)
+    process.run()
+    assert [joiners for joiners, _ in process.admitted] == [[joiner(50), joiner(51)]]
 
 
 def test_a_cluster_with_an_older_member_ignores_reported_joiners():

@@ -11,6 +11,7 @@ from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member, NodeId
 from rapid.protocol.epoch import inquiry
+from rapid.protocol.epoch.convergecast import find_parent
 from rapid.protocol.outputs import Flooded
 from tests.availability import tree
 from tests.protocol.epoch.test_convergecast import ALL_RINGS, DEPUTY, ROOT, VIEW, Proband, down, leaving
@@ -126,3 +127,26 @@ def test_a_wave_of_joiners_that_arrives_in_slow_pieces_gets_one_proposal():
     assert member.floods_at(12.0) is None
     assert member.epoch.agreement.proposal == cut
     assert not member.context.stats["classic_rounds"]
+
+
+@pytest.mark.parametrize(
+    ("removed", "trouble", "told"), [(2, None, 3), (3, None, 5), (1, "stream", 5), (1, "flood", 5)]
+)
+def test_the_decision_follows_the_proposal_unless_that_may_miss_somebody(removed, trouble, told):
+    root = Proband(ROOT)
+    root.receive(1.0, alerts=tuple(down(one, ALL_RINGS) for one in root.others[:removed]))
+    root.run(1.4)
+    if trouble == "stream":
+        root.epoch.on_send_failed(root.subjects[0], 1.4)
+    root.receive(1.4, collected=trouble != "flood")
+    assert set(root.epoch.list_audience(root.epoch.agreement.proposal)) == set(root.subjects[:told])
+
+
+@pytest.mark.parametrize("healthy", [1, 4, 10])
+def test_the_parent_is_the_one_that_earlier_releases_choose(healthy):
+    order = [ROOT]
+    for member in order:
+        order += [one for one in dict.fromkeys(VIEW.observers(member)) if one not in order]
+    for member in order[1:]:
+        subjects = VIEW.subjects(member)[:healthy]
+        assert find_parent(VIEW, ROOT, subjects) == min(subjects, key=order.index)

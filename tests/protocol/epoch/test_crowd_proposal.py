@@ -1,0 +1,60 @@
+"""A crowd enters a large cluster in one view, and the voters handle no alert for its joiners."""
+
+from random import Random
+
+import pytest
+
+from rapid.overlay.configuration import Configuration
+from rapid.overlay.cut import Cut
+from rapid.overlay.member import LEVEL_0_6, Endpoint, Member, NodeId
+from rapid.protocol.admission.crowd import CROWD
+from rapid.protocol.epoch.epoch import Epoch
+from tests.availability.membership import form
+from tests.protocol.epoch.test_convergecast import ALL_RINGS, ROOT, VIEW, Proband, down
+
+JOINERS = [Member(Endpoint("joiner", port), NodeId.draw(Random(1000 + port))) for port in range(CROWD + 1)]
+OLDER = Member(VIEW.endpoints[-1], NodeId.draw(Random(0), LEVEL_0_6))
+MIXED = Configuration.of(VIEW.cluster_id, VIEW.version, [*VIEW.members[:-1], OLDER], VIEW.k)
+
+
+@pytest.mark.parametrize(
+    ("view", "joiners", "alerts"),
+    [(VIEW, JOINERS, 0), (VIEW, JOINERS[1:], CROWD), (MIXED, JOINERS, CROWD + 1)],
+)
+def test_a_member_gets_the_alerts_that_it_needs_for_its_vote(view, joiners, alerts):
+    root, member, uninformed = probands = Proband(ROOT), Proband(), Proband()
+    for one in probands:
+        one.epoch = Epoch(one.context, view, 0.0)
+    root.epoch.admit(joiners, 1.0)
+    (_, _, batch), *_ = root.run(1.1)
+    assert len(batch.alerts) == alerts
+    member.epoch.receive(batch, 1.1)
+    assert member.epoch.agreement.proposal == Cut.of(joined=joiners)
+    assert member.epoch.detector.expects(joiners[0].endpoint)
+    assert member.epoch.detector.concerns_members
+    uninformed.receive(1.1, proposals=batch.proposals)
+    assert (uninformed.epoch.agreement.proposal is None) is bool(alerts)
+
+
+def test_the_reports_of_a_failure_travel_with_a_crowd():
+    root, member = Proband(ROOT), Proband()
+    root.receive(1.0, alerts=(report := down(root.others[5], ALL_RINGS),))
+    root.epoch.admit(JOINERS, 1.0)
+    (_, _, batch), *_ = root.run(1.4)
+    member.epoch.receive(batch, 1.4)
+    assert batch.alerts == (report,)
+    assert member.epoch.agreement.proposal.size == len(JOINERS) + 1
+
+
+def test_a_crowd_at_another_seed_than_the_collector_is_not_split_between_its_trees():
+    world, _ = form(3, 0)
+    seed = world.newest.voters[1]
+    joiners = [world.add(f"joiner{number}:7400", seeds=[seed], votes=False) for number in range(100)]
+    world.start(joiners[:40])
+    world.run(0.05)  # the seed probes its first trees, and passes them on
+    version = world.newest.version
+    for joiner in joiners[40:]:
+        world.start(joiner)
+        world.run(0.01)
+    world.expect_agreement(5.0)
+    assert world.newest.version == version + 1
