@@ -23,7 +23,7 @@ from itertools import islice
 from pathlib import Path
 from statistics import fmean
 
-from benchmarks.busy.loads import LONG_CALL
+from benchmarks.busy.loads import LONG_CALL, LONG_PAUSE
 from benchmarks.busy.member import SIZE
 from benchmarks.output import Result, record
 from rapid.bench.addresses import free_addresses
@@ -52,7 +52,11 @@ def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Re
     addresses = free_addresses(SIZE)
     variant = load if options.busy == 1 else f"{load}, {options.busy} busy"
     settings = {"busy_timeout": options.busy_timeout} if options.busy_timeout and system == "rapid" else {}
+    settings |= options.settings
+    variant += f", {options.call:g} s and {options.pause:g} s between" * (options.call != LONG_CALL)
+    variant += "".join(f", {name}={value}" for name, value in options.settings.items())
     plan = {"system": system, "seed": addresses[0], "seconds": options.seconds, "settings": settings}
+    plan["long"] = options.call, options.pause
     plan["packages"] = sysconfig.get_path("purelib")
     plan["secret"] = secrets.token_urlsafe(32) if options.secret else None
     with ExitStack() as stack:
@@ -69,7 +73,9 @@ def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Re
             stack.enter_context(member)
             stack.callback(member.kill)
             turns = options.runs * len(options.systems)
-            limit = threading.Timer(turns * (options.seconds + LONG_CALL) + 150, member.kill)
+            limit = threading.Timer(
+                turns * (options.seconds + options.call + options.pause) + 150, member.kill
+            )
             stack.callback(limit.cancel)
             limit.start()
             assert member.stdin is not None
@@ -83,7 +89,7 @@ def measure(system: str, load: str, options: argparse.Namespace) -> Generator[Re
             return
         time.sleep(SETTLE)
         while True:
-            time.sleep(random.uniform(0, 2) * (load == "frozen"))  # members probe at fixed ticks
+            time.sleep(random.uniform(0, 2) * (load in ("frozen", "long")))  # members probe at fixed ticks
             began = time.monotonic()
             for commands, _ in members:
                 commands.write(b"go\n")
@@ -122,11 +128,14 @@ def run_all(options: argparse.Namespace) -> Iterator[Result]:
 def main() -> None:
     parser = argparse.ArgumentParser("python -m benchmarks.busy", description=__doc__)
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS[:6])
-    parser.add_argument("--systems", nargs="+", default=["rapid", "rapid-0.5.0", "kinship", "none"])
+    parser.add_argument("--systems", nargs="+", default=["rapid", "rapid-0.6.0", "kinship", "none"])
     parser.add_argument("--seconds", type=float, default=300, help="how long each load lasts")
     parser.add_argument("--runs", type=int, default=1, help="turns of each system")
     parser.add_argument("--busy", type=int, choices=range(1, SIZE + 1), default=1, help="busy processes")
     parser.add_argument("--busy-timeout", type=float, default=0, help="that setting, for the system rapid")
+    parser.add_argument("--call", type=float, default=LONG_CALL, help="seconds of each call of the load long")
+    parser.add_argument("--pause", type=float, default=LONG_PAUSE, help="seconds between two such calls")
+    parser.add_argument("--settings", type=json.loads, default={}, metavar="JSON", help="for all members")
     parser.add_argument("--secret", action="store_true", help="give the members a shared secret")
     sys.exit(any(result.problem for result in record(run_all(parser.parse_args()))))
 

@@ -19,8 +19,8 @@ LONG_CALL, LONG_PAUSE = 30, 10
 class Load:
     """Runs one load for some seconds."""
 
-    def __init__(self, seconds: float) -> None:
-        self._seconds = seconds
+    def __init__(self, seconds: float, call: float = LONG_CALL, pause: float = LONG_PAUSE) -> None:
+        self._seconds, self._call, self._pause = seconds, call, pause
         self._end = 0.0
         self._units: list[None] = []
         self._document = ""
@@ -43,7 +43,7 @@ class Load:
             case "json":
                 await self._repeat_on_loop(self._parse, 0)
             case "long":
-                await self._repeat_on_loop(self._hold, LONG_PAUSE)
+                await self._repeat_on_loop(self._hold, self._pause)
             case "frozen":
                 await self._freeze()
             case "threads":
@@ -72,7 +72,7 @@ class Load:
         self._units.append(None)
 
     def _hold(self) -> None:
-        ctypes.PyDLL(None).sleep(LONG_CALL)  # PyDLL keeps the GIL
+        ctypes.PyDLL(None).usleep(round(self._call * 1e6))  # PyDLL keeps the GIL
         self._units.append(None)
 
     async def _freeze(self) -> None:

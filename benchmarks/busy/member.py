@@ -98,7 +98,7 @@ async def main(plan: dict[str, Any]) -> None:
         await asyncio.to_thread(sys.stdin.readline)
         counts.clear()
         while True:
-            figures = await run_turn(Load(plan["seconds"]), plan["load"])
+            figures = await run_turn(Load(plan["seconds"], *plan["long"]), plan["load"])
             print(json.dumps({**counts, **figures}), flush=True)
             counts.clear()
             if not await asyncio.to_thread(sys.stdin.readline):
