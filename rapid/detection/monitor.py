@@ -81,7 +81,8 @@ class Monitor:
     - While the view is ``changing``, the probe of such a subject, or of a new one without a miss, waits
       for one interval. It waits up to ``MAX_SKIPPED_PROBES`` intervals during the phases that normally take
       a fraction of one: after a refused connection, and while ``collecting``. Where many processes share a
-      machine, this leaves the processor to those that have to agree.
+      machine, this leaves the processor to those that have to agree. While it is ``voting``, a busy member
+      sends only urgent probes; the tree's timeouts bound that phase.
     - A probe that is not answered within half of the timeout is sent once more, so that one lost message does
       not count as a failure. With ``checks`` the application checks the subject's health for each probe as
       well, and the probe succeeds only when both succeed in time.
@@ -220,14 +221,19 @@ class Monitor:
         """A step for each edge that is faulty now."""
         return [Faulty(edge) for edge in self.edges.values() if self._is_reportable(edge, now)]
 
-    def wake(self, now: float, *, changing: bool = False, collecting: bool = False) -> Sequence[Step]:
+    def wake(
+        self, now: float, *, changing: bool = False, collecting: bool = False, voting: bool = False
+    ) -> Sequence[Step]:
         """Advance every edge that is due.
 
         ``changing`` is true while a view change is in progress, and ``collecting`` during its convergecast.
+        ``voting`` is true once that has a proposal, so that further reports cannot hasten it.
         """
         if now - self.due > self._settings.probe_timeout:
             self._stats["stalls"] += 1
-        if collecting or now < self._change_expected_until:
+        if voting and self._delays.skipped_probes(now):
+            deferrals = inf
+        elif collecting or now < self._change_expected_until:
             deferrals = MAX_SKIPPED_PROBES
         else:
             deferrals = 1 if changing else 0
@@ -329,14 +335,10 @@ class Monitor:
         steps, self._steps = self._steps, []
         return steps
 
-    def _advance(self, edge: Edge, deferrals: int, now: float) -> None:
+    def _advance(self, edge: Edge, deferrals: float, now: float) -> None:
         """Take an edge's next step: start a probe, resend it, or count it as failed."""
         if edge.phase == IDLE:
-            is_reliable = edge.streak >= STABLE_AFTER or 0 < edge.streak == edge.outcomes
-            # a connection may reveal a further failure, so only a busy member puts it off
-            is_costly = edge.starts_slowly and self._delays.skipped_probes(now)
-            if (is_reliable or is_costly) and edge.deferred < deferrals:
-                edge.deferred += 1
+            if self._defers(edge, deferrals, now):
                 self._schedule(edge, edge.at + self._settings.probe_interval)
             else:
                 self._start_probe(edge, now)
@@ -348,6 +350,18 @@ class Monitor:
                 self._steps.append(ProbeSubject(edge))
         else:
             self._fail(edge, edge.missing, now)
+
+    def _defers(self, edge: Edge, deferrals: float, now: float) -> bool:
+        """Return whether a due probe waits for another interval, and count that."""
+        if edge.deferred == inf:
+            return False
+        if deferrals == inf or (edge.starts_slowly and edge is not slow_start.find_next(self.edges.values())):
+            return True
+        is_reliable = edge.streak >= STABLE_AFTER or 0 < edge.streak == edge.outcomes
+        # a connection may reveal a further failure, so only a busy member puts it off
+        is_costly = edge.starts_slowly and self._delays.skipped_probes(now) > 0
+        edge.deferred += 1
+        return (is_reliable or is_costly) and edge.deferred <= deferrals
 
     def _start_probe(self, edge: Edge, now: float) -> None:
         # every probe of this process has its own number, so that answers cannot be mixed up
@@ -370,7 +384,7 @@ class Monitor:
         edge.streak, edge.refused_at = edge.streak + 1, inf
         if edge.starts_slowly:
             edge.streak = STABLE_AFTER  # all edges of the cluster are new, and would double its probes
-            self._start_next(edge, now + slow_start.PAUSE_PER_ROUND_TRIP * (now - edge.sent_at))
+            self._start_next(edge, now)
         interval = self._settings.probe_interval
         edge.record(True, now, interval)
         endpoint = edge.subject.endpoint
@@ -416,11 +430,13 @@ class Monitor:
             # a subject with a state file keeps the time of the batch for its restart
             self._steps.append(Faulty(edge, refused and failing == 1 and not may_resume(edge.subject)))
 
-    def _start_next(self, probed: Edge, at: float) -> None:
-        """End an edge's turn in the slow start, and bring the next one's forward."""
+    def _start_next(self, probed: Edge, now: float) -> None:
+        """End an edge's turn in the slow start. Only a busy member lets it last for over an interval."""
         probed.starts_slowly = False
-        if (edge := slow_start.find_next(self.edges.values())) is not None and at < edge.at:
-            self._schedule(edge, at)
+        longest = (1 + self._delays.skipped_probes(now)) * self._settings.probe_interval
+        turn = min(slow_start.ROUND_TRIPS * (now - probed.sent_at), longest)
+        if (edge := slow_start.find_next(self.edges.values())) is not None and edge.deferred < inf:
+            self._schedule(edge, max(now, probed.sent_at + turn))
 
     def _record_failure(self, edge: Edge, reason: AlertReason, now: float) -> None:
         endpoint, refused = edge.subject.endpoint, reason is AlertReason.REFUSED

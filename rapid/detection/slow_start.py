@@ -21,8 +21,8 @@ LONGEST_DELAY = 5.0
 """The limit of that delay, in intervals."""
 SLOW_START = BULK_JOIN + JOINERS_PER_INTERVAL
 """The number of new members above which a member connects to one subject at a time."""
-PAUSE_PER_ROUND_TRIP = 8
-"""The next connection waits so many times as long as the last one has taken, which keeps the queues short."""
+ROUND_TRIPS = 40
+"""A turn lasts so many times as long as its first probe has taken, which keeps the queues short."""
 
 
 def estimate_spread(joined: int, interval: float) -> float:
@@ -31,10 +31,10 @@ def estimate_spread(joined: int, interval: float) -> float:
 
 
 def begin(edges: Iterable[Edge], spread: float, interval: float, share: float, now: float) -> None:
-    """Line up new edges, an interval apart. ``share``, from 0 to 1, is this member's place among all."""
+    """Line up new edges. ``share``, from 0 to 1, is this member's place among all."""
     latest = now + min(spread, LONGEST_DELAY * interval) + interval
-    for turn, edge in enumerate(edges):
-        edge.at = latest - share * min(max(spread, interval), 2 * interval) + turn * interval
+    for edge in edges:
+        edge.at = latest - share * min(max(spread, interval), 2 * interval)
         edge.starts_slowly = True
 
 

@@ -505,7 +505,7 @@ class Transport:
                 stream.close()
         self.spares.close_unused(long_ago)
         for inbound in list(self._inbound):
-            timeout = QUIET_TIMEOUT if inbound.received else FIRST_FRAME_TIMEOUT
+            timeout = QUIET_TIMEOUT if inbound.received else FIRST_FRAME_TIMEOUT * self.patience()
             if inbound.last_received < loop.time() - stretch(timeout, self.settings):
                 self.stats["streams_timed_out"] += 1
                 inbound.end("closed after a long time without a message")

@@ -114,8 +114,8 @@ OVERLOAD = [
     Rule(
         "Probes wait during a view change.",
         MONITOR + "_advance",
-        "if is_reliable",
-        "if False",
+        "(edge, deferrals, now)",
+        "(edge, 0, now)",
         "10 of 100 are killed, on two cores",
         "messages",
     ),

@@ -1,6 +1,8 @@
 """After a bulk join, a member connects to one subject at a time, and to all of them in a bounded time."""
 
+from functools import partial
 from itertools import pairwise
+from unittest.mock import patch
 
 import pytest
 
@@ -22,28 +24,53 @@ def start(joined=230, rtt=0.001, **options):
 
 def list_gaps(bench):
     """Return the seconds between the first probes, in the order of the rings."""
-    bench.run(30.0)
+    bench.run(40.0)
     return [round(b - a, 6) for a, b in pairwise(bench.sent(subject)[0] for subject in bench.subjects)]
 
 
-@pytest.mark.parametrize(("joined", "rtt", "gap"), [(130, 0.01, 0), (131, 0.01, 0.09), (131, 0.25, 1)])
+@pytest.mark.parametrize(("joined", "rtt", "gap"), [(130, 0.01, 0), (131, 0.01, 0.4), (131, 0.25, 1)])
 def test_the_answers_set_the_pace_down_to_one_connection_per_interval(joined, rtt, gap):
     assert set(list_gaps(start(joined, rtt))) == {gap}
 
 
-@pytest.mark.parametrize(("fault", "gap"), [("refuses_from", 0.001), ("silent_from", 0.6)])
+@pytest.mark.parametrize(("fault", "gap"), [("refuses_from", 0.04), ("silent_from", 1)])
 def test_a_dead_subject_holds_the_next_up_for_one_probe_and_is_found(fault, gap):
     bench = start()
     setattr(bench.subjects[bench.one], fault, 0.0)
     first, *others = list_gaps(bench)
-    assert (first, set(others), list(bench.verdicts)) == (gap, {0.009}, [bench.one])
+    assert (first, set(others), list(bench.verdicts)) == (gap, {0.04}, [bench.one])
 
 
-@pytest.mark.parametrize(("is_busy", "waits"), [(False, False), (True, True)])
-def test_only_a_busy_member_lets_a_view_change_go_first(is_busy, waits):
+@pytest.mark.parametrize(("is_busy", "gap"), [(False, 0.04), (True, 1.04)])
+def test_only_a_busy_member_lets_a_view_change_go_first(is_busy, gap):
     bench = start()
-    bench.changing, bench.is_busy, bench.timer_delay = True, is_busy, 0.1
-    assert (max(list_gaps(bench)) > 0.9) is waits
+    bench.changing, bench.is_busy, bench.timer_delay = True, is_busy, 0.06
+    assert set(list_gaps(bench)) == {gap}
+
+
+def test_a_busy_member_slows_down_further():
+    bench = start(rtt=0.25)
+    bench.is_busy, bench.timer_delay = True, 0.15
+    assert set(list_gaps(bench)) == {3}
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_a_busy_member_sends_only_urgent_probes_while_it_votes(is_busy):
+    bench = start()
+    bench.is_busy, bench.timer_delay = is_busy, 0.15
+    with patch.object(bench.monitor, "wake", partial(bench.monitor.wake, collecting=True, voting=True)):
+        bench.monitor.check(bench.other, 0.0)
+        bench.run(20.0)
+    assert {to for _, to in bench.probes} == ({bench.other} if is_busy else set(bench.subjects))
+    bench.run(1.5)
+    assert {to for _, to in bench.probes} == set(bench.subjects)
+
+
+def test_the_turn_of_a_removed_subject_passes_to_the_next():
+    bench = start(rtt=0.2)
+    bench.until(lambda: bench.probes)
+    del bench.monitor.edges[bench.one]
+    assert set(list_gaps(bench)) == {1}
 
 
 def test_a_reported_subject_is_probed_out_of_turn():

@@ -284,7 +284,8 @@ def wake(parts: Parts, state: Membership, now: float) -> None:
     epoch = state.epoch
     defers = epoch.detector.concerns_members  # a stream of updates must not delay the probes
     changing, collecting = defers and epoch.detector.changing, defers and epoch.collecting
-    state.follow(parts.monitor.wake(now, changing=changing, collecting=collecting), now)
+    voting = collecting and bool(epoch.agreement.proposals)
+    state.follow(parts.monitor.wake(now, changing=changing, collecting=collecting, voting=voting), now)
     parts.context.report_network(now)
     state.wake(now)
     parts.search.wake(now)
