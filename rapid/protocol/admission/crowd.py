@@ -6,13 +6,22 @@ from collections.abc import Hashable
 from typing import NamedTuple
 
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import Endpoint
+from rapid.overlay.member import LEVEL_0_7, Endpoint
 from rapid.protocol.messages import JoinRequest
 
 CROWD = 16
 """With more joiners than this, a seed delegates their probes. Fewer join as in the paper."""
 LIMIT = 1 << 15
 """The maximum number of remembered joiners. A further one replaces the oldest."""
+
+
+def needs_no_alerts(joiners: int, level: int) -> bool:
+    """Return whether voters follow a proposal with so many joiners as it is.
+
+    The collector makes a crowd's alerts alone, so they prove no more than its proposal. They cost far more,
+    and arrive in pieces, of which a voter would propose the first.
+    """
+    return joiners > CROWD and level >= LEVEL_0_7
 
 
 class Arrival(NamedTuple):

@@ -7,14 +7,13 @@ from collections.abc import Callable, Collection, Iterator
 from math import inf
 
 from rapid.consensus.statements import FAST, Vote
-from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.alert import Alert, AlertReason
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.delays import MAX_PATIENCE
 from rapid.overlay.agreed_values import Value
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_7, Endpoint
-from rapid.protocol.admission.crowd import CROWD
+from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.agreement import hold_up
 from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, GossipEntry
@@ -118,13 +117,6 @@ class Convergecast:
         if len(reported) > len(self._detector.failing):
             until += self._delays.gossip_pause(now)
         return until if until > now else inf
-
-    def admits_crowd(self, cut: Cut) -> bool:
-        """Return whether members vote for this proposal as it is, without the alerts of its joiners.
-
-        The collector makes those alerts alone, so they prove no more than its proposal, and cost far more.
-        """
-        return len(cut.joined) > CROWD and self._configuration.level >= LEVEL_0_7
 
     def list_followers(self, cut: Cut) -> list[Endpoint]:
         """Return the subjects that got the proposal from here, if the decision need reach no others."""
@@ -301,8 +293,6 @@ class Convergecast:
     def _pass_on(self, cut: Cut, source: Endpoint | None, healthy: list[Endpoint]) -> None:
         """Send a proposal with its alerts. Other alerts stay behind, because they could block its voters."""
         alerts = [alert for alert in self._gossip.alerts if not self._is_needed(alert)]
-        if self.admits_crowd(cut):
-            alerts = [alert for alert in alerts if alert.status is not Status.UP]
         targets = [subject for subject in healthy[:PROPOSAL_FANOUT] if subject != source]
         self._gossip.send_collected([*alerts, cut], targets)
         self.informed = set(healthy[:PROPOSAL_FANOUT])

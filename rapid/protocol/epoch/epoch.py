@@ -17,6 +17,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_2, LEVEL_0_3, Endpoint, Member, NodeId
 from rapid.overlay.steps import AT_ONCE, PAUSE
+from rapid.protocol.admission.crowd import needs_no_alerts
 from rapid.protocol.context import Context
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch import audience
@@ -98,6 +99,8 @@ class Epoch:
         self.batch: AlertBatch = AlertBatch(settings, began=-inf if configuration.size == 1 else now)
         self._backlog: deque[Alert] = deque()
         """The alerts of a large batch that the cut detector has not received yet."""
+        self._crowd: set[Member] = set()
+        """The joiners whose alerts stay with this member, the collector."""
         self._next_step = Timer()
         """When to continue with the backlog or with a large proposal."""
         self._own = OwnReports(me)
@@ -277,6 +280,8 @@ class Epoch:
         """Report verified joiners on all rings at once, so that every voter proposes all of them."""
         rings = (1 << self.configuration.k) - 1
         observer = self._me if self.configuration.is_single else None
+        if needs_no_alerts(len(joiners), self.configuration.level):
+            self._crowd.update(joiners)
         self._backlog += (Alert(observer, joiner, Status.UP, rings) for joiner in joiners)
         self._step(now)
 
@@ -437,7 +442,8 @@ class Epoch:
         if problem is not None:
             self._stats[f"rejected:alert_{problem}"] += 1
         elif (new := self.detector.add(alert)) is not None:
-            self.gossip.append(new, source, now)
+            if alert.subject not in self._crowd:
+                self.gossip.append(new, source, now)
             self._resent, self._resend_at = 0, -inf
             self._proposer.on_alert(new, now)
             if new.reason is AlertReason.REFUSED and self.votes:

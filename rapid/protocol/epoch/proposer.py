@@ -10,6 +10,7 @@ from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_3, Endpoint
+from rapid.protocol.admission.crowd import needs_no_alerts
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.agreement import Agreement
 from rapid.protocol.epoch.audience import VOTERS_TOLD
@@ -108,11 +109,11 @@ class Proposer:
             self._delay.due = self._convergecast.delay_proposal(now)
 
     def on_proposals(self) -> None:
-        """Follow the first proposal of a peer if it admits a crowd, which the detector does not learn of."""
-        first, tree = next(iter(self._agreement.proposals.values()), None), self._convergecast
-        if self._crowd is None and first is not None and tree is not None and tree.admits_crowd(first):
-            self._crowd = first
-            self._detector.expect(joiner.endpoint for joiner in first.joined)
+        """Follow the first proposal that admits a crowd, which the detector does not learn of otherwise."""
+        for cut in self._agreement.proposals.values():
+            if self._crowd is None and needs_no_alerts(len(cut.joined), self._configuration.level):
+                self._crowd = cut
+                self._detector.expect(joiner.endpoint for joiner in cut.joined)
 
     def on_flood(self, now: float) -> None:
         """Stop leaving the proposal to the root."""

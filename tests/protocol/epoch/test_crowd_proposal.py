@@ -1,4 +1,4 @@
-"""A crowd enters a large cluster in one view, and the voters handle no alert for its joiners."""
+"""A crowd enters a running cluster in one view, and the voters handle no alert for its joiners."""
 
 from random import Random
 
@@ -10,6 +10,7 @@ from rapid.overlay.member import LEVEL_0_6, Endpoint, Member, NodeId
 from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.epoch.epoch import Epoch
 from tests.availability.membership import form
+from tests.availability.realism import deliver_in_pieces
 from tests.protocol.epoch.test_convergecast import ALL_RINGS, ROOT, VIEW, Proband, down
 
 JOINERS = [Member(Endpoint("joiner", port), NodeId.draw(Random(1000 + port))) for port in range(CROWD + 1)]
@@ -44,6 +45,16 @@ def test_the_reports_of_a_failure_travel_with_a_crowd():
     member.epoch.receive(batch, 1.4)
     assert batch.alerts == (report,)
     assert member.epoch.agreement.proposal.size == len(JOINERS) + 1
+
+
+@pytest.mark.parametrize("size", [2, 5])
+def test_few_voters_propose_no_piece_of_a_crowd(size):
+    world, members = form(size, 0)
+    deliver_in_pieces(world, 0.01)
+    version, rounds = world.newest.version, world.stats()["classic_rounds"]
+    world.start([world.add(f"joiner{number}:7400", seeds=members[:1]) for number in range(60)])
+    world.expect_agreement(5.0)
+    assert (world.newest.version, world.stats()["classic_rounds"]) == (version + 1, rounds)
 
 
 def test_a_crowd_at_another_seed_than_the_collector_is_not_split_between_its_trees():
