@@ -152,8 +152,7 @@ class Monitor:
         watched = configuration.subjects(me) if me in configuration else ()
         returned = {endpoint for endpoint in self._seats if endpoint in configuration}
         self._seats = [seat.endpoint for seat in configuration.seats]
-        spread = slow_start.estimate_spread(joined, self._settings.probe_interval)
-        first_probe = self._next_tick(now + spread)
+        first_probe = self._schedule_first_probes(joined, now)
         if after_failure:  # only a probe can cause the next such view, so the deferrals cannot add up
             first_probe = max(first_probe, self._next_tick(now + self._defer_while_busy(now)))
         edges: dict[Endpoint, Edge] = {}
@@ -164,15 +163,20 @@ class Monitor:
             edge = self.edges.get(endpoint)
             if edge is None or edge.subject.node_id != subject.node_id or endpoint in returned:
                 edge = Edge(subject, rings, self._make_failure_detector(), first_probe)
+                edge.starts_slowly = joined > slow_start.SLOW_START
             edge.subject, edge.rings = subject, rings  # it may have been updated
             edges[endpoint] = edge
         kept = {endpoint for endpoint, edge in edges.items() if self.edges.get(endpoint) is edge}
-        if joined > slow_start.SLOW_START:
-            new = [edge for endpoint, edge in edges.items() if endpoint not in kept]
-            slow_start.begin(new, spread, self._settings.probe_interval, self._share, now)
         self._delays.watch(self._size, kept, edges.keys() - kept)
         self.edges = edges
         self._rebuild_heap()
+
+    def _schedule_first_probes(self, joined: int, now: float) -> float:
+        """Return when to probe new subjects. After a bulk join, members begin in turn."""
+        interval = self._settings.probe_interval
+        if (spread := slow_start.estimate_spread(joined, interval)) <= interval:
+            return self._next_tick(now + spread)
+        return now + slow_start.stagger(spread, interval, self._share)
 
     def _defer_while_busy(self, now: float) -> float:
         """Defer the probes of reliable subjects anew, in proportion to the lag. Return for how long."""
@@ -315,9 +319,13 @@ class Monitor:
             if at < edge.at:
                 self._idle_until(edge, at)
 
-    def check(self, endpoint: Endpoint, now: float) -> None:
-        """Probe a subject that another observer has reported, unless it is failing here already."""
-        if (edge := self.edges.get(endpoint)) is not None and (edge.streak or not edge.outcomes):
+    def check(self, endpoint: Endpoint, now: float, *, is_asked: bool = True) -> None:
+        """Probe a subject that another observer has reported, unless it is failing here already.
+
+        Unless this member ``is_asked`` for its report, that only ends the subject's wait in the slow start.
+        """
+        edge = self.edges.get(endpoint)
+        if edge is not None and (is_asked or edge.starts_slowly) and (edge.streak or not edge.outcomes):
             self.probe_soon(endpoint, now)
 
     def _is_reportable(self, edge: Edge, now: float) -> bool:

@@ -2,7 +2,8 @@
 
 Each first probe opens a connection, which costs as much as six answered probes. Where members share machines,
 N x K connections at once delay the view for those that lack it, and the next failure's reports. So a member
-waits for the view to spread, and then connects to one subject at a time, at the pace of the answers.
+waits for the view to spread. Among very many, it then connects to one subject at a time, at the pace of the
+answers.
 """
 
 from __future__ import annotations
@@ -19,8 +20,9 @@ LONGEST_INTERVAL = 1.5
 """Longer intervals count as this many seconds there, because a view does not spread more slowly with them."""
 LONGEST_DELAY = 5.0
 """The limit of that delay, in intervals."""
-SLOW_START = BULK_JOIN + JOINERS_PER_INTERVAL
-"""The number of new members above which a member connects to one subject at a time."""
+SLOW_START = 1000
+"""The number of new members above which a member connects to one subject at a time. Fewer finish the burst
+sooner than the root could ask for the reports of observers that have not connected."""
 ROUND_TRIPS = 40
 """A turn lasts so many times as long as its first probe has taken, which keeps the queues short."""
 
@@ -30,12 +32,9 @@ def estimate_spread(joined: int, interval: float) -> float:
     return max(0, joined - BULK_JOIN) / JOINERS_PER_INTERVAL * min(interval, LONGEST_INTERVAL)
 
 
-def begin(edges: Iterable[Edge], spread: float, interval: float, share: float, now: float) -> None:
-    """Line up new edges. ``share``, from 0 to 1, is this member's place among all."""
-    latest = now + min(spread, LONGEST_DELAY * interval) + interval
-    for edge in edges:
-        edge.at = latest - share * min(max(spread, interval), 2 * interval)
-        edge.starts_slowly = True
+def stagger(spread: float, interval: float, share: float) -> float:
+    """Return the seconds until a member begins. ``share``, from 0 to 1, is its place among all."""
+    return min(spread, LONGEST_DELAY * interval) + interval - share * min(spread, 2 * interval)
 
 
 def find_next(edges: Iterable[Edge]) -> Edge | None:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import sys
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from random import Random
+from unittest.mock import patch
 
 from rapid import Settings
 from rapid.simulation import ANY, Link, Uniform, World
@@ -46,6 +49,14 @@ def time_out_streams(seed):
     return count_floods(*form(SIZE, seed), 2, strike)
 
 
+@contextmanager
+def scale_slow_start():
+    """Have a small cluster open its connections as thousands do, if its release makes that difference."""
+    module = sys.modules.get("rapid.detection.slow_start")
+    with patch.object(module, "SLOW_START", 100) if module else nullcontext():
+        yield
+
+
 def kill_after_bootstrap(size, seed):
     """Two members are killed while the others open their connections, which takes two cores 6 s."""
     cost = 0.6 / size
@@ -55,8 +66,9 @@ def kill_after_bootstrap(size, seed):
     members = add_members(world, size, size, seed)
     world.start(members[0])
     world.expect_agreement(within=10.0)
-    world.start()
-    world.expect_agreement(within=60.0)
+    with scale_slow_start():
+        world.start()
+        world.expect_agreement(within=60.0)
     world.run(2.0)
     return count_floods(world, members, 2, kill)
 

@@ -7,13 +7,12 @@ from unittest.mock import patch
 import pytest
 
 from rapid.detection import slow_start
-from rapid.settings import Settings
 from tests.availability import tree
 from tests.availability.membership import form
 from tests.detection.monitor_harness import Bench, at
 
 
-def start(joined=230, rtt=0.001, **options):
+def start(joined=2000, rtt=0.001, **options):
     bench = Bench(size=100, **options)
     bench.monitor.stop()
     bench.monitor.configure(bench.configuration, at(0), 0.0, joined)
@@ -28,7 +27,7 @@ def list_gaps(bench):
     return [round(b - a, 6) for a, b in pairwise(bench.sent(subject)[0] for subject in bench.subjects)]
 
 
-@pytest.mark.parametrize(("joined", "rtt", "gap"), [(130, 0.01, 0), (131, 0.01, 0.4), (131, 0.25, 1)])
+@pytest.mark.parametrize(("joined", "rtt", "gap"), [(1000, 0.01, 0), (1001, 0.01, 0.4), (1001, 0.25, 1)])
 def test_the_answers_set_the_pace_down_to_one_connection_per_interval(joined, rtt, gap):
     assert set(list_gaps(start(joined, rtt))) == {gap}
 
@@ -73,11 +72,14 @@ def test_the_turn_of_a_removed_subject_passes_to_the_next():
     assert set(list_gaps(bench)) == {1}
 
 
-def test_a_reported_subject_is_probed_out_of_turn():
-    bench = start()
-    bench.monitor.check(last := list(bench.subjects)[-1], 0.0)
+@pytest.mark.parametrize(
+    ("joined", "is_asked", "probes"), [(2000, False, 1), (500, False, 0), (500, True, 1)]
+)
+def test_a_reported_subject_is_probed_out_of_turn(joined, is_asked, probes):
+    bench = start(joined)
+    bench.monitor.check(last := list(bench.subjects)[-1], 0.0, is_asked=is_asked)
     bench.run(0.005)
-    assert bench.probes == [(0.0, last)]
+    assert bench.probes == [(0.0, last)] * probes
 
 
 def test_no_connection_is_brought_forward_while_another_opens():
@@ -91,19 +93,17 @@ def test_no_connection_is_brought_forward_while_another_opens():
 
 def test_one_answer_halves_the_probes():
     bench = start()
-    bench.run(12.0)
+    bench.run(16.0)
     assert {round(b - a, 6) for a, b in pairwise(bench.sent(bench.one)[1:])} == {2}
 
 
 @pytest.mark.parametrize(
     ("joined", "interval", "earliest", "latest"),
-    [(180, 1, 1, 2.5), (2030, 1, 4, 6), (2030, 10, 20, 40), (230, 10, 3, 13)],
+    [(180, 1, 1, 2.5), (2030, 1, 4, 6), (2030, 10, 20, 40)],
 )
 def test_members_begin_in_turn_once_the_view_has_spread(joined, interval, earliest, latest):
-    edge = next(iter(start(settings=Settings(probe_interval=interval)).monitor.edges.values()))
-    for share, expected in (1.0, earliest), (0.0, latest):
-        slow_start.begin([edge], slow_start.estimate_spread(joined, interval), interval, share, 100.0)
-        assert edge.at == pytest.approx(100 + expected)
+    spread = slow_start.estimate_spread(joined, interval)
+    assert [slow_start.stagger(spread, interval, share) for share in (1, 0)] == [earliest, latest]
 
 
 @pytest.mark.verify
@@ -115,6 +115,7 @@ def test_a_kill_among_the_opening_connections_takes_one_view_and_no_flood(seed):
 
 @pytest.mark.verify
 @pytest.mark.parametrize(("silent", "seconds"), [(False, 10.0), (True, 25.0)])
+@tree.scale_slow_start()
 def test_a_fifth_fails_in_the_instant_of_the_first_view(silent, seconds):
     world, members = form(3, 0)
     world.start(crowd := [world.add(f"joiner{number}:7400", seeds=members[:1]) for number in range(150)])

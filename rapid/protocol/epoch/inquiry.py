@@ -11,7 +11,8 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
 
 LIMIT = 128
-"""The most requests in one epoch. Each may need a connection, so a mass failure is left to the flood."""
+"""The most requests in one epoch, or one for two members if that is more. Each may need a connection, so a
+mass failure is left to the flood."""
 
 
 class Inquiry:
@@ -29,7 +30,7 @@ class Inquiry:
         """The latest alert about each subject."""
         self._asked: set[Endpoint] = set()
         """The subjects whose observers were asked."""
-        self._room = LIMIT
+        self._room = max(LIMIT, configuration.size // 2)
         self.due: float = inf
 
     def on_alert(self, alert: Alert, now: float) -> None:

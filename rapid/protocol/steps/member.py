@@ -252,10 +252,10 @@ def on_restarted(parts: Parts, state: Membership, restarted: Restarted, token: T
 
 def on_gossip(parts: Parts, state: Membership, batch: GossipBatch, token: Token, now: float) -> None:
     state.on_gossip(batch, now)
-    if batch.collected and not batch.proposals and batch.version == state.configuration.version:
-        for alert in batch.alerts:  # the root needs this member's report too
+    if not batch.proposals and batch.version == state.configuration.version:
+        for alert in batch.alerts:
             if alert.status is Status.DOWN:
-                parts.monitor.check(alert.subject.endpoint, now)
+                parts.monitor.check(alert.subject.endpoint, now, is_asked=batch.collected)
 
 
 def on_decided(parts: Parts, state: Membership, decided: Decided, token: Token, now: float) -> None:
