@@ -202,7 +202,7 @@ torchrun: $(PYTORCH)/.installed
 
 ##@ Release
 
-## the long checks and the measurements on one commit, in about six hours; it resumes; OPTIONS=--help
+## the long checks and the measurements on one commit, in about eight hours; it resumes; OPTIONS=--help
 long-checks: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.release.long_checks $(OPTIONS)
 

@@ -59,7 +59,7 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
     add = parser.add_argument
     add("--inventory", type=Path, metavar="FILE", help="run the clusters on these hosts")
     add("--parts", type=_parse_parts, default=list(PARTS), metavar="NAME,...", help="of those below (all)")
-    add("--runs", type=_parse_count, default=2, metavar="N", help="runs of each measurement (%(default)s)")
+    add("--runs", type=_parse_count, default=3, metavar="N", help="runs of each measurement (%(default)s)")
     add("--peers", type=_parse_peers, default=PEERS, metavar="NAME,...", help=f"or none ({','.join(PEERS)})")
     add("--minutes", type=_parse_count, metavar="N", help="skip the steps that would end after this time")
     add("--pytorch", type=Path, metavar="PYTHON", help="an interpreter with PyTorch, for torchrun")

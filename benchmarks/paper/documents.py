@@ -36,7 +36,7 @@ def write_report(out: Path, missing: Sequence[str] = ()) -> tuple[Path, list[str
 
     def section(table: Table) -> str:
         try:
-            body = table.format(with_ranges=True) if table.rows else ""
+            body = table.format() if table.rows else ""
             note = table.caption() if table.entries() else "No results yet."
         except MixedOrigins as problem:
             refused.append(str(problem))
@@ -92,7 +92,7 @@ def rewrite_pages(results: Results, files: Sequence[Path]) -> list[str]:
     is_complete = marked - {"machine"} <= tables.keys()
     stated = next((table.origin() for table in tables.values()), None) if is_complete else None
     contents = {
-        name: table.format(with_ranges=False) + f"\n\n{table.caption(stated)}" * (name != "headline")
+        name: table.format() + f"\n\n{table.caption(stated)}" * (name != "headline")
         for name, table in tables.items()
     }
     if stated is not None:

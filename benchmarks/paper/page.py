@@ -80,7 +80,7 @@ def headline(results: Results) -> Table:
     table, ours = Table("Headline figures", ["quantity", "result"]), results.of("plain").where(system=OURS[0])
     for nodes in ours.where(experiment="bootstrap").distinct("nodes"):
         cells = _plain_cells(ours.where(nodes=nodes))
-        bootstrap, crash, views, cpu, traffic, memory = (cell.format(with_range=False) for cell in cells)
+        bootstrap, crash, views, cpu, traffic, memory = (cell.format() for cell in cells)
         texts = {
             f"warm bootstrap of {nodes}": f"{bootstrap} s",
             "agreeing that a tenth were killed": f"{crash} s, {views} view change{'s' * (views != '1')}",
@@ -188,9 +188,9 @@ def exclusive(results: Results) -> Table:
     for system in runs.distinct("system"):
         table.rows.append([NAMES[system]])
         for each in (runs.where(system=system, variant=fault) for fault in kinds):
-            two = each.figure("two_seconds")
-            bold = f", **{two.format(with_range=False)}**" if any(two.values) else ""
-            table.rows[-1].append(replace(each.figure("nobody_seconds"), template=f"{{}}{bold}"))
+            two, nobody = each.figure("two_seconds"), each.figure("nobody_seconds")
+            bold = f", **{two.format()}**" if any(two.values) else ""
+            table.rows[-1].append(replace(nobody, template=nobody.template.replace("{}", f"{{}}{bold}")))
     return table
 
 
@@ -261,7 +261,7 @@ def placement(results: Results) -> Table:
     """Return the time for a plan, and how many cases the solver and the better greedy algorithm placed."""
     cases = split(results.where(experiment="placement"), "{variant}")
     rows = {name: runs.where(system="policy") for name, runs in cases.items()}
-    columns = {"median, ms": "median_ms", "p95, ms": "p95_ms", "cases": "count", "placed": "valid"}
+    columns = {"median, ms": "median_ms", "cases": "count", "placed": "valid"}
     table = tabulate("Placement", "shards on members", rows, columns)
     table.header = [*table.header, "by greedy"]
     for row, runs in zip(table.rows, cases.values(), strict=True):

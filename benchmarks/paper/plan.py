@@ -19,7 +19,7 @@ from rapid.bench.results import FAULTS
 OURS = ("rapid-embedded", "rapid-voters")
 PEERS = ("memberlist", "kinship-raised", "zookeeper", "casty")
 PAPER_SIZES = (1000, 1500, 2000)
-RELEASES = ("rapid-0.5.0", "rapid-0.4.0")
+RELEASES = ("rapid-0.6.0", "rapid-0.5.0")
 """The last release comes first."""
 VOTERS = (0, 5)
 """0 means that all members vote."""
@@ -201,13 +201,11 @@ def _slowed(setup: Setup, number: int) -> Batches:
     options = {"members-per-process": 50, "slow": 10, "kill": 10, "settle": 35, "limit": 400}
     if setup.scale.is_small:
         options = {"members-per-process": 4, "slow": 2, "kill": 1}
-    # gossip may take the whole limit, so the other libraries run only once
-    others = [peer for peer in setup.peers if number == 1 and named(peer).has_groups]
+    others = [peer for peer in setup.peers if named(peer).has_groups]
     for nodes, (peers, seconds) in product(setup.scale.slowed, ((OURS, 160), (others, 400))):
         if peers:
             yield [_bench(here, "slowed", ["bootstrap-crash"], peers, nodes, number, seconds, **options)], 1
-    if setup.scale.slowed and number == 1:  # the paper's largest size
-        options |= {} if setup.scale.is_small else {"settle": 45}
+    if setup.scale.slowed:  # the paper's largest size
         nodes = 2 * setup.scale.slowed[-1]
         yield [_bench(here, "slowed", ["bootstrap-crash"], OURS[:1], nodes, number, 240, **options)], 1
 
@@ -286,10 +284,11 @@ def _directory(setup: Setup, number: int) -> Batches:
 
 
 def _busy(setup: Setup, number: int) -> Batches:
-    seconds = 1 if setup.scale.is_small else 20
+    seconds = 1 if setup.scale.is_small else 120
     for busy, loads in (1, "loop uvloop blocking threads fastapi json"), (3, "loop threads json"):
         options = f"--systems=rapid --{seconds=} --{busy=} --loads {loads}"
-        yield [Step(f"busy-{busy}-{number}", _python("benchmarks.busy", options), 28 * len(loads.split()))], 1
+        duration = (seconds + 8) * len(loads.split())
+        yield [Step(f"busy-{busy}-{number}", _python("benchmarks.busy", options), duration)], 1
 
 
 def _throughput(setup: Setup, number: int) -> Batches:
@@ -302,7 +301,7 @@ def _torchrun(setup: Setup, number: int) -> Batches:
     options = "--backends=rapid --scenarios=kill" if setup.scale.is_small else ""
     if setup.pytorch is not None and setup.pytorch.exists():
         command = (*_python("benchmarks.torchrun", f"--no-targets {options}"), f"--python={setup.pytorch}")
-        yield [Step("torchrun", (*command, f"--out={setup.out / 'torchrun'}"), 400)], 1
+        yield [Step(f"torchrun-{number}", (*command, f"--out={setup.out / 'torchrun'}"), 400)], 1
 
 
 def _details(setup: Setup, number: int) -> Batches:
@@ -320,8 +319,8 @@ def _details(setup: Setup, number: int) -> Batches:
 
 def _placement(setup: Setup, number: int) -> Batches:
     options = "--repeat=2 --most=20" if setup.scale.is_small else "--repeat=5"
-    yield [Step("sizes", _python("benchmarks.declarative", f"sizes {options}"), 70)], 1
-    yield [Step("tight", _python("benchmarks.declarative", f"tight --zones {options}"), 25)], 1
+    yield [Step(f"sizes-{number}", _python("benchmarks.declarative", f"sizes {options}"), 70)], 1
+    yield [Step(f"tight-{number}", _python("benchmarks.declarative", f"tight --zones {options}"), 25)], 1
 
 
 def _application(setup: Setup, part: str, number: int, module: str, options: str, seconds: float) -> Step:
@@ -430,8 +429,8 @@ PARTS = {
     "directory": Part("the first and the next owner among workers that share a directory", _directory),
     "busy": Part("removals and interruptions under a saturated application", _busy),
     "throughput": Part("the work of such an application, with and without a member", _throughput, False),
-    "torchrun": Part("elastic training beside c10d; needs root and PyTorch", _torchrun, repeats=False),
-    "placement": Part("the time for a plan", _placement, repeats=False),
+    "torchrun": Part("elastic training beside c10d; needs root and PyTorch", _torchrun),
+    "placement": Part("the time for a plan", _placement),
     "discovery": Part("the paper's service discovery with nginx", _discovery),
     "datastore": Part("the paper's transaction platform; needs root", _datastore),
     "exclusive": Part("exclusive work under faults; needs root", _exclusive),

@@ -28,6 +28,7 @@ _LABELS = {
     "rapid-0.3.0": "0.3.0",
     "rapid-0.4.0": "0.4.0",
     "rapid-0.5.0": "0.5.0",
+    "rapid-0.6.0": "0.6.0",
     "zookeeper": "ZooKeeper",
 }
 

@@ -34,14 +34,12 @@ class Figure:
     """The runs behind the figure, including failed ones."""
     template: str = "{}"
 
-    def format(self, *, with_range: bool) -> str:
-        """Return the median, and optionally the minimum and maximum."""
+    def format(self) -> str:
+        """Return the median, with the minimum and maximum if they differ."""
         if not self.values:
             return self.template.replace("{}", NOTHING)
         text, least, most = (format_number(pick(self.values), 2) for pick in (median, min, max))
-        return self.template.replace(
-            "{}", f"{text} ({least} to {most})" if with_range and least != most else text
-        )
+        return self.template.replace("{}", f"{text} ({least} to {most})" if least != most else text)
 
 
 @dataclass(slots=True)
@@ -70,14 +68,11 @@ class Table:
         _require_one(self.title, "machines", machines)
         return codes[0][0], machines[0][0] if machines else None
 
-    def format(self, *, with_ranges: bool) -> str:
+    def format(self) -> str:
         """Return the table in Markdown. Raises MixedOrigins."""
         if self.entries():
             self.origin()
-        rows = [
-            [cell if isinstance(cell, str) else cell.format(with_range=with_ranges) for cell in row]
-            for row in self.rows
-        ]
+        rows = [[cell if isinstance(cell, str) else cell.format() for cell in row] for row in self.rows]
         return format_markdown(self.header, rows)
 
     def caption(self, stated: tuple[str, str | None] | None = None) -> str:

@@ -45,8 +45,8 @@ def _worlds(what, kind, minutes, options=""):
     )
 
 
-def _paper(what, parts, minutes, options="--runs 1"):
-    return Check(what, f'make paper PARTS={parts} OPTIONS="{options}"', minutes)
+def _paper(what, parts, minutes, options=""):
+    return Check(what, f'make paper PARTS={parts} OPTIONS="--runs 3{options}"', minutes)
 
 
 def _compat(what, options, minutes):
@@ -95,11 +95,11 @@ OMITTED = (
 FIGURES = {
     "availability": Check("faults in virtual time", "make availability-tables", 2),
     "simulated": _paper("the paper's studies", "studies", 5),
-    "headline": _paper("a plain program", "plain,calls", 8, "--runs 3"),
-    "peers": _paper("other systems", "peers,cold,faults,noise", 17),
-    "large": _paper("1,000 and 2,000 members", "slowed", 10, "--runs 1 --peers none"),
-    "work": _paper("exclusive work", "exclusive,directory,busy,throughput,hand-off,locks", 11),
-    "uses": _paper("applications", "publish,placement,discovery,datastore,torchrun", 13),
+    "headline": _paper("a plain program", "plain,calls", 8),
+    "peers": _paper("other systems", "peers,cold,faults,noise", 51),
+    "large": _paper("1,000 and 2,000 members", "slowed", 25, " --peers none"),
+    "work": _paper("exclusive work", "exclusive,directory,busy,throughput,hand-off,locks", 75),
+    "uses": _paper("applications", "publish,placement,discovery,datastore,torchrun", 39),
 }
 """The measurements of docs/performance.md."""
 
