@@ -28,6 +28,7 @@ class Edge:
         "passed",
         "phase",
         "deferred",
+        "redialled",
         "refused_at",
         "repeats",
         "replaced",
@@ -50,6 +51,8 @@ class Edge:
         self.sequence: int = 0
         self.unanswered: dict[int, float] = {}
         """When the latest probes without an answer were sent, by their numbers."""
+        self.redialled: int = 0
+        """The number of the last probe that was repeated because its stream had failed."""
         self.outcomes: int = 0
         self.streak: int = 0
         """The number of consecutive successful probes."""

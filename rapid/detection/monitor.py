@@ -301,6 +301,21 @@ class Monitor:
             self.probe_soon(endpoint, now)
         return self._take_steps()
 
+    def on_broken(self, endpoint: Endpoint, now: float) -> Sequence[Step]:
+        """Handle a stream that has failed without a refusal, as when its peer is killed during a write.
+
+        Its probe is lost, and under overload the timeout is far off. So a new connection asks again, once.
+        """
+        edge = self.edges.get(endpoint)
+        if edge is None or edge.faulty:
+            return NOTHING
+        if edge.phase == IDLE and edge.streak:
+            self.probe_soon(endpoint, now)
+        elif edge.phase != IDLE and not edge.acked and edge.redialled != edge.sequence:
+            edge.redialled = edge.sequence
+            self._steps.append(ProbeSubject(edge))
+        return self._take_steps()
+
     def on_ended(self, node_ids: Container[NodeId]) -> Sequence[Step]:
         """Handle the proof that these processes have ended, which needs no further probe."""
         for edge in self.edges.values():

@@ -480,6 +480,8 @@ class Node:
             self._parts.replacement.on_refused(endpoint)
             if self._context.witness is not None:
                 self._context.witness.on_refused(endpoint, now)
+        else:
+            self._follow_monitor(self._parts.monitor.on_broken(endpoint, now), now)
         settle(self._parts, now)
 
     def on_busy(self, endpoint: Endpoint, node_id: NodeId, sequence: int, now: float) -> None:

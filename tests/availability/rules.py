@@ -60,6 +60,14 @@ PROBES = [
         "killed/quiet/5",
     ),
     Rule(
+        "A broken stream causes a probe.",
+        MONITOR + "on_broken",
+        "edge.faulty",
+        "True",
+        "a kill breaks streams without a refusal",
+        seeds=4,
+    ),
+    Rule(
         "A new subject may miss three probes.",
         MONITOR + "_fail",
         "refused or not edge.misses_allowed",

@@ -96,6 +96,19 @@ def hide_kill(seed):
     return count_floods(*form(SIZE, seed, settings=Settings(probe_interval=10.0)), 1, strike)
 
 
+def break_streams(seed):
+    """The victim is killed during a write of each observer, so gRPC gives no reason for the failure."""
+
+    def strike(world, victims, others):
+        world.black_hole(victims, others, both=False)
+        kill(world, victims, others)
+        world.heal()
+        for observer in world.newest.observers(victims[0]):
+            time_out_stream(world, observer, victims[0], 0.001)
+
+    return count_floods(*form(SIZE, seed, settings=Settings(probe_interval=10.0)), 1, strike)
+
+
 def hurry_one(seed):
     """One member has a tenth of the others' patience, as on the only idle host of a busy cluster."""
     world, hasty = World(seed=seed, trace_limit=0), Settings(fast_round_timeout=0.1)
@@ -131,6 +144,7 @@ STORIES = {
     "a kill soon after a bootstrap of 150": partial(kill_after_bootstrap, 150),
     "parents in the tree stall": stall_parents,
     "half of the observers miss a kill": hide_kill,
+    "a kill breaks streams without a refusal": break_streams,
     "one of 40 is impatient": hurry_one,
     "90 join 30": partial(join_wave, 30, 90),
     "90 join 30, in slow pieces": partial(join_wave, 30, 90, pause=0.2),
