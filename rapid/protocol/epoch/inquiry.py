@@ -31,14 +31,20 @@ class Inquiry:
         self._asked: set[Endpoint] = set()
         """The subjects whose observers were asked."""
         self._room = max(LIMIT, configuration.size // 2)
+        self._batched_at = inf
         self.due: float = inf
 
     def on_alert(self, alert: Alert, now: float) -> None:
-        """Record a new alert. The other observers get the time of one batch for theirs."""
+        """Record a new alert. The other observers get the time of one batch for theirs.
+
+        A busy root also waits while alerts keep arriving, because its requests would only delay the rest.
+        """
         if alert.status is Status.DOWN and (subject := alert.subject.endpoint) not in self._asked:
             self._alerts[subject] = alert
-            context = self._context
-            self.due = min(self.due, now + context.settings.batch_max_delay + context.delays.lag(now))
+            if self.due == inf:
+                self._batched_at = now + self._context.settings.batch_max_delay
+            delays = self._context.delays
+            self.due = max(self._batched_at, now) + delays.lag(now) + delays.queueing
 
     def list_requests(self) -> dict[Endpoint, list[Alert]]:
         """Return the observers to ask now, each with an alert about the subjects in question."""

@@ -14,6 +14,7 @@ from rapid.protocol.epoch import inquiry
 from rapid.protocol.epoch.convergecast import find_parent
 from rapid.protocol.outputs import Flooded
 from tests.availability import tree
+from tests.detection.monitor_harness import queue_up
 from tests.protocol.epoch.test_convergecast import ALL_RINGS, DEPUTY, ROOT, VIEW, Proband, down, leaving
 
 
@@ -21,7 +22,7 @@ def refused(endpoint, rings=1):
     return down(endpoint, rings)._replace(reason=AlertReason.REFUSED)
 
 
-@pytest.mark.parametrize("story", [tree.fail_streams, tree.hide_kill, tree.hurry_one])
+@pytest.mark.parametrize("story", [tree.fail_streams, tree.hide_kill, tree.break_streams, tree.hurry_one])
 def test_members_are_removed_in_one_view_without_a_flood(story):
     figures = story(1)
     assert (figures["views"], figures["floods"], figures["evictions"]) == (1, 0, 0)
@@ -100,6 +101,15 @@ def test_the_root_asks_the_observers_whose_reports_it_lacks_once(report, count, 
     assert root.context.stats["reports_requested"] == len(lacking)
     root.receive(1.9, alerts=(report(subject, 1 << 9),))
     assert not any(batch.alerts for _, _, batch in root.run(2.9))
+
+
+def test_a_busy_root_asks_only_when_the_queues_have_had_time_to_drain():
+    root = Proband(ROOT)
+    queue_up(root.context.delays, 1.0, 1.0)
+    for now, rings in (1.0, 1), (3.0, 2):
+        assert not any(batch.alerts for _, _, batch in root.run(now))
+        root.receive(now, alerts=(refused(root.others[0], rings),))
+    assert {at for at, _, batch in root.run(6.0) if batch.alerts} == {3.0 + 0.6 + 1.0}
 
 
 def test_the_root_asks_a_limited_number():
