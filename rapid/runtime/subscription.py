@@ -31,8 +31,6 @@ CLOSE_GRACE = 1.0
 """Seconds that closing waits for a running call of ``watch``."""
 FUTURE_GRACE = 3.0
 """Seconds that ``watch`` waits for a returned future, which may as well last until its member's removal."""
-SENTINEL_SHIFT = 0.1
-"""Seconds after which a running call gets a new sentinel, because it may be waiting for all other tasks."""
 
 _own_call: ContextVar[Future[None] | None] = ContextVar("rapid watch call", default=None)
 
@@ -67,6 +65,19 @@ class WatchCalls:
                 log.report(WARNING, "a callback of watch outlasts its member", callback=repr(callback))
 
 
+class _Sentinel(asyncio.Task[Any]):
+    """A task that runs no callback, and tells when another one begins to wait for it."""
+
+    def __init__(self, awaited: Callable[[_Sentinel], None], ended: Callable[[_Sentinel], None]) -> None:
+        self.relief, self._awaited = asyncio.Event(), awaited
+        super().__init__(self.relief.wait())
+        super().add_done_callback(ended)
+
+    def add_done_callback(self, *arguments: Any, **options: Any) -> None:
+        self._awaited(self)
+        super().add_done_callback(*arguments, **options)
+
+
 class Subscription:
     """Makes the calls that ``list_calls`` returns for each change, one at a time, on one event loop.
 
@@ -82,6 +93,9 @@ class Subscription:
         self._lasting: set[asyncio.Future[Any]] = set()
         self._ended = False
         self._is_finished = False
+        self._calling: asyncio.Task[Any] | None = None
+        self._is_draining = False
+        """Whether the running call has waited for the sentinel, which then stays away until its end."""
 
     def begin(self) -> None:
         if not self._ended:
@@ -102,22 +116,18 @@ class Subscription:
         return self._context.run(create_held_task, work)
 
     def _post_sentinel(self) -> None:
-        """Start a task that runs no callback. A shutdown cancels it together with the worker."""
-        self._relief = asyncio.Event()
-        self._sentinel = create_held_task(self._relief.wait())
-        self._sentinel.add_done_callback(self._on_sentinel_ended)
+        """A shutdown cancels the sentinel together with the worker; a callback cancels only the worker."""
+        self._sentinel = _Sentinel(self._on_sentinel_awaited, self._on_sentinel_ended)
+        self._is_draining = False
 
-    def _begin_shift(self) -> None:
-        self._shift = asyncio.get_running_loop().call_later(SENTINEL_SHIFT, self._relieve_sentinel)
+    def _on_sentinel_awaited(self, sentinel: _Sentinel) -> None:
+        caller = asyncio.current_task(sentinel.get_loop())
+        if sentinel is self._sentinel and caller is not None and caller is self._calling:
+            self._is_draining = True
+            sentinel.relief.set()
 
-    def _relieve_sentinel(self) -> None:
-        if not is_cancelled(self._sentinel):
-            self._relief.set()
-            self._post_sentinel()
-        self._begin_shift()
-
-    def _on_sentinel_ended(self, sentinel: asyncio.Task[Any]) -> None:
-        if sentinel is not self._sentinel:
+    def _on_sentinel_ended(self, sentinel: _Sentinel) -> None:
+        if self._is_draining or sentinel is not self._sentinel:
             return
         worker = self._worker.task
         if sentinel.cancelled() and worker is not None and not (worker.done() or worker.cancelling()):
@@ -141,14 +151,14 @@ class Subscription:
         finally:
             self._context = copy_context()  # later calls see the variables that earlier ones have set
         self._is_finished = True
-        self._relief.set()
+        self._sentinel.relief.set()
 
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
         """Make a call, and return whether the next may use the same task.
 
         Calls share one until it is cancelled: a call may exit a context that an earlier one has entered.
         """
-        task = asyncio.current_task()
+        task = self._calling = asyncio.current_task()
         assert task is not None, "the worker has one"
         warning: asyncio.TimerHandle | None = None
 
@@ -159,7 +169,6 @@ class Subscription:
                 warning = task.get_loop().call_later(
                     SLOW_CALL, _report_slow_call, callback, SLOW_CALL, remedy
                 )
-                self._begin_shift()
             return warning is not None
 
         with _admit(self._watches, callback) as is_admitted:
@@ -168,9 +177,13 @@ class Subscription:
             result, error = await attempt(callback, argument, is_awaited=is_awaited)
             if warning is not None:
                 warning.cancel()
-                self._shift.cancel()
             elif asyncio.isfuture(result) and not _is_task(result):
                 _, error = await attempt(self._wait_briefly, callback, result)
+        if self._is_draining and task.cancelling() and isinstance(error, asyncio.CancelledError):
+            self.end()  # without a sentinel, any cancellation may be a shutdown
+            return True
+        if self._is_draining:
+            self._post_sentinel()
         is_stopped = is_cancelled(self._sentinel)
         if error is not None and not (is_stopped and isinstance(error, asyncio.CancelledError)):
             self._feed.callback_failed(callback, error)

@@ -74,15 +74,43 @@ async def test_a_call_finishes_its_work_after_the_close(network, leaves):
 
 
 @pytest.mark.parametrize("leaves", [False, True])
-async def test_a_call_may_wait_for_all_other_tasks(leaves):
+@pytest.mark.parametrize("how", ["gather", "await", "cancel"])
+async def test_a_call_may_wait_for_all_other_tasks(leaves, how):
     own, drained = asyncio.all_tasks(), asyncio.Event()
 
     async def drain(_):
         if leaves:
             await member.leave()
-        await asyncio.gather(*asyncio.all_tasks() - own - {asyncio.current_task()})
+        while others := asyncio.all_tasks() - own - {asyncio.current_task()}:
+            for task in others if how == "cancel" else ():
+                task.cancel()
+            await (others.pop() if how == "await" else asyncio.gather(*others, return_exceptions=True))
         drained.set()
 
     async with rapid.Cluster("127.0.0.1:0") as member, asyncio.timeout(20):
         member.subscribe(drain)
         assert await drained.wait()
+        if not leaves:
+            drained.clear()
+            await member.update(metadata={"a": "b"})
+            assert await drained.wait()
+
+
+@pytest.mark.parametrize("drains", [False, True])
+async def test_a_shutdown_that_waits_before_it_cancels_ends_the_calls(drains):
+    own, called = asyncio.all_tasks(), asyncio.Event()
+
+    async def hang(_):
+        if drains:
+            await asyncio.gather(*asyncio.all_tasks() - own - {asyncio.current_task()})
+        called.set()
+        await asyncio.Future()
+
+    async with rapid.Cluster("127.0.0.1:0") as member, asyncio.timeout(20):
+        member.subscribe(hang)
+        await called.wait()
+        _, pending = await asyncio.wait(asyncio.all_tasks() - own, timeout=0.3)
+        for task in pending:
+            task.cancel()
+        await asyncio.wait(pending)
+        assert asyncio.all_tasks() == own
