@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from rapid.detection.alert import Alert, Status
+from rapid.detection.alert_rules import split_by_observer
 from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.runtime.services.clock import clock
@@ -37,9 +38,10 @@ class Journal:
         self._reports = BoundedDict[NodeId, dict[tuple[Endpoint | None, Status], Heard]](SUBJECTS)
 
     def alerted(self, about: Configuration, alert: Alert) -> None:
-        """Take a new alert of one observer."""
+        """Take a new alert of one observer, or that of all observers about a joiner in a crowd."""
         for listener in tuple(self.listeners):
-            listener(about, alert)
+            for report in split_by_observer(about, alert):
+                listener(about, report)
         if alert.status in (Status.UP, Status.UPDATED):
             return
         key = alert.observer, Status.DOWN if alert.status is Status.WITHDRAWN else alert.status

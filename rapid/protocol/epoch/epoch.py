@@ -12,7 +12,7 @@ from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.alert_rules import MAX_SWEEPERS, split_by_observer
 from rapid.detection.backoff import backoff
 from rapid.detection.cut_detector import CutDetector
-from rapid.detection.subject_reports import SubjectReports, ring_bits
+from rapid.detection.subject_reports import SubjectReports, process_of, ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_2, LEVEL_0_3, Endpoint, Member, NodeId
@@ -329,8 +329,10 @@ class Epoch:
             self._writes.add(write, source, now)
         if self.agreement.receive(batch, now):
             self._quorum_check.classic_round(now)
-        if batch.proposals:
-            self._proposer.on_proposals()
+        for joiner in self._proposer.on_proposals() if batch.proposals else ():
+            alert = Alert(None, joiner, Status.UP, (1 << self.configuration.k) - 1)
+            if self._alerted is not None and not self.detector.rings_reported(process_of(alert)):
+                self._alerted(self.configuration, alert)  # the collector's, which has not travelled
         is_awaited = self._proposer.on_heard(source, now)
         # most batches have nothing new
         if is_awaited or self.gossip.count != count or self.agreement.instance.pending_messages:

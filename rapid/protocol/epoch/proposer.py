@@ -9,7 +9,7 @@ from rapid.detection.alert import Alert, Status
 from rapid.detection.cut_detector import CutDetector
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
-from rapid.overlay.member import LEVEL_0_3, Endpoint
+from rapid.overlay.member import LEVEL_0_3, Endpoint, Member
 from rapid.protocol.admission.crowd import needs_no_alerts
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.agreement import Agreement
@@ -108,12 +108,14 @@ class Proposer:
         elif has_news:
             self._delay.due = self._convergecast.delay_proposal(now)
 
-    def on_proposals(self) -> None:
-        """Follow the first proposal that admits a crowd, which the detector does not learn of otherwise."""
+    def on_proposals(self) -> Sequence[Member]:
+        """Follow the first proposal that admits a crowd. Return its joiners if it is new."""
         for cut in self._agreement.proposals.values():
             if self._crowd is None and needs_no_alerts(len(cut.joined), self._configuration.level):
                 self._crowd = cut
                 self._detector.expect(joiner.endpoint for joiner in cut.joined)
+                return cut.joined
+        return ()
 
     def on_flood(self, now: float) -> None:
         """Stop leaving the proposal to the root."""

@@ -1,5 +1,6 @@
 """A crowd enters a running cluster in one view, and the voters handle no alert for its joiners."""
 
+from collections import Counter
 from random import Random
 
 import pytest
@@ -9,6 +10,7 @@ from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_6, Endpoint, Member, NodeId
 from rapid.protocol.admission.crowd import CROWD
 from rapid.protocol.epoch.epoch import Epoch
+from rapid.runtime.journal import Journal
 from tests.availability.membership import form
 from tests.availability.realism import deliver_in_pieces
 from tests.protocol.epoch.test_convergecast import ALL_RINGS, ROOT, VIEW, Proband, down
@@ -35,6 +37,19 @@ def test_a_member_gets_the_alerts_that_it_needs_for_its_vote(view, joiners, aler
     assert member.epoch.detector.concerns_members
     uninformed.receive(1.1, proposals=batch.proposals)
     assert (uninformed.epoch.agreement.proposal is None) is bool(alerts)
+
+
+def test_the_agent_of_each_voter_shows_the_same_alerts_as_the_collectors():
+    (root, member), shown = (Proband(ROOT), Proband()), ([], [])
+    for one, alerts in zip((root, member), shown, strict=True):
+        (journal := Journal()).listeners.append(lambda _, alert, alerts=alerts: alerts.append(alert))
+        one.epoch = Epoch(one.context, VIEW, 0.0, journal.alerted)
+    root.epoch.admit(JOINERS, 1.0)
+    (_, _, batch), *_ = root.run(1.1)
+    for one in member, member, root:
+        one.epoch.receive(batch, 1.1)
+    assert Counter(shown[0]) == Counter(shown[1])
+    assert sum(alert.rings.bit_count() for alert in shown[1]) == VIEW.k * len(JOINERS)
 
 
 def test_the_reports_of_a_failure_travel_with_a_crowd():
