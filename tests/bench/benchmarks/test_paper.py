@@ -139,7 +139,7 @@ def test_the_tables_of_a_busy_application_keep_their_runs_apart(tmp_path, monkey
 
 def test_a_ratio_divides_this_version_by_the_last_release(tmp_path):
     with open_store(tmp_path, "releases") as store:
-        for system, seconds in (("rapid-0.4.0", 8), ("rapid-0.5.0", 4), ("rapid-embedded", 1)):
+        for system, seconds in (("rapid-0.5.0", 8), ("rapid-0.6.0", 4), ("rapid-embedded", 1)):
             run = store.begin(store.session(ORIGIN), Plan("crash", system, "", 100, 1))
             store.end(run, OK, measurements={"crash_seconds": seconds})
     assert "| a tenth of 100 killed, s | 1 | 4 | 8 | 0.25 |" in report(tmp_path)[0]
