@@ -23,6 +23,8 @@ LOCAL = Settings.local()
 
 VALUES = ("rapid.protocol.messages", "rapid.protocol.outputs")
 """The codec remembers some of them, up to a limit."""
+LOOP = "rapid.runtime.gil."
+"""The loop belongs to all members. Its two wake-up sockets change their class at the first starvation."""
 
 
 def ours() -> Counter[str]:
@@ -33,7 +35,7 @@ def ours() -> Counter[str]:
 
 def _is_state(thing: object) -> bool:
     module = str(getattr(type(thing), "__module__", ""))
-    return module.startswith(("rapid.runtime.", "rapid.protocol.")) and module not in VALUES
+    return module.startswith(("rapid.runtime.", "rapid.protocol.")) and not module.startswith((*VALUES, LOOP))
 
 
 async def once(founder: Cluster) -> weakref.ref[MemberRun]:
@@ -61,7 +63,7 @@ async def test_nothing_is_left_of_members_that_have_ended() -> None:
         # the streams of both sides end soon after
         await until(lambda: gc.collect() >= 0 and not [one for one in ended if one() is not None])
         assert len(process_exit._members) == registered
-        await until(lambda: not ours() - before)
+        await until(lambda: not ours() - before, lambda: f"left over: {ours() - before}")
 
 
 async def test_waits_that_time_out_leave_nothing_at_the_member() -> None:
