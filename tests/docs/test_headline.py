@@ -26,7 +26,7 @@ def is_repeated(readme, page):
     assert figures
     for rows in read_tables(page):
         for cells in (*rows, *zip(*rows, strict=True)):
-            left = (cell.strip() for cell in cells)
+            left = (figure for cell in cells for figure in NUMBER.findall(cell))  # a cell may have a range
             if all(figure in left for figure in figures):
                 return True
     return False
