@@ -454,10 +454,16 @@ class Monitor:
             self._steps.append(Faulty(edge, refused and failing == 1 and not may_resume(edge.subject)))
 
     def _start_next(self, probed: Edge, now: float) -> None:
-        """End an edge's turn in the slow start. Only a busy member lets it last for over an interval."""
+        """End an edge's turn in the slow start.
+
+        With L observers connected, the root learns of any failure and asks the others. So from then on, a
+        busy member skips as many intervals between its connections as between its probes.
+        """
         probed.starts_slowly = False
-        longest = (1 + self._delays.skipped_probes(now)) * self._settings.probe_interval
-        turn = min(slow_start.ROUND_TRIPS * (now - probed.sent_at), longest)
+        interval = self._settings.probe_interval
+        turn = min(slow_start.ROUND_TRIPS * (now - probed.sent_at), interval)
+        if sum(not edge.starts_slowly for edge in self.edges.values()) >= self._settings.l:
+            turn += self._delays.skipped_probes(now) * interval
         if (edge := slow_start.find_next(self.edges.values())) is not None and edge.deferred < inf:
             self._schedule(edge, max(now, probed.sent_at + turn))
 

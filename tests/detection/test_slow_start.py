@@ -44,13 +44,14 @@ def test_a_dead_subject_holds_the_next_up_for_one_probe_and_is_found(fault, gap)
 def test_only_a_busy_member_lets_a_view_change_go_first(is_busy, gap):
     bench = start()
     bench.changing, bench.is_busy, bench.timer_delay = True, is_busy, 0.06
-    assert set(list_gaps(bench)) == {gap}
+    assert list_gaps(bench)[:2] == [gap, gap]
 
 
-def test_a_busy_member_slows_down_further():
+def test_a_busy_member_slows_down_further_after_l_subjects():
     bench = start(rtt=0.25)
     bench.is_busy, bench.timer_delay = True, 0.15
-    assert set(list_gaps(bench)) == {3}
+    gaps = list_gaps(bench)
+    assert (gaps[:2], set(gaps[2:])) == ([1, 1], {3})
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
@@ -61,7 +62,7 @@ def test_a_busy_member_sends_only_urgent_probes_while_it_votes(is_busy):
         bench.monitor.check(bench.other, 0.0)
         bench.run(20.0)
     assert {to for _, to in bench.probes} == ({bench.other} if is_busy else set(bench.subjects))
-    bench.run(1.5)
+    bench.run(30.0)
     assert {to for _, to in bench.probes} == set(bench.subjects)
 
 
