@@ -23,6 +23,8 @@ from rapid.protocol.outputs import Flooded
 
 PROPOSAL_FANOUT = 3
 """The number of subjects to which a member passes a proposal. It only has to reach a fast quorum."""
+FEW_VOTES = 100
+"""The votes of less than one in so many voters take no detour. The fast round can spare a quarter."""
 UNTOLD = 0.001
 """The accepted chance that a cut removes all who would tell some member of it. A probe then tells it."""
 
@@ -35,7 +37,8 @@ class Convergecast:
     same way. A member thus sends a few messages per change, where flooding takes several rounds.
 
     The tree repairs itself. A member sends its entries on a *detour*, to another subject, when a stream has
-    failed or the change takes long. The root asks for the reports that it lacks (:class:`Inquiry`).
+    failed or the change takes long. The root asks for the reports that it lacks (:class:`Inquiry`), and gets
+    them directly.
 
     Only the root can tell whether the change still advances, so only the root and its observers time out. The
     observers wait for as long as the root tells them that it waits too. The gossip then floods all entries,
@@ -65,6 +68,8 @@ class Convergecast:
         """The subjects of all alerts so far."""
         self._delayed_since = inf
         self._parent: Endpoint | None = None
+        self._asker: Endpoint | None = None
+        """The root, from its request until its proposal. It is the parent meanwhile."""
         self._route: tuple[Endpoint, list[Endpoint]] | None = None
         """The root and the candidates for which ``_parent`` was chosen."""
         self._sent = 0
@@ -129,17 +134,19 @@ class Convergecast:
         """Handle a peer's batch before its entries."""
         if not batch.collected:
             self._flood("peer", now)
-        elif self.due < inf and batch.sender == self._root:
+        elif self.is_active and batch.sender == self._root:
             self._advanced = now
-            if batch.alerts and not batch.proposals:  # the root lacks a report, which may be on its way
-                self._repair_soon(now)
+            if batch.alerts and not batch.proposals and self._proposed is None:
+                self._asker = batch.sender
+                self._send_at = self.due = now  # the report that it lacks may be on its way
 
     def on_send_failed(self, peer: Endpoint, now: float) -> None:
         """Handle a failed stream, whose queued messages are lost."""
         self.informed.discard(peer)
         if self.is_active and peer in self._carriers:
             self._carriers.remove(peer)
-            self._repair_soon(now)
+            self._repair_at = min(self._repair_at, now + self._context.settings.probe_retry)
+            self.due = min(self.due, self._repair_at)
 
     def wake(self, now: float) -> None:
         """Pass a new proposal on, send the parent the entries that it lacks, and repair the tree."""
@@ -156,7 +163,7 @@ class Convergecast:
             self._proposal = None
         if now >= self._send_at:
             self._send_at, self._last = inf, now
-            self._send_up(root, healthy)
+            self._send_up(root, [root] if self._asker == root else healthy)
         if now >= self._repair_at and root == me:
             self._reassure(reported, now)
         elif now >= self._repair_at:
@@ -181,7 +188,7 @@ class Convergecast:
             self._flood("classic_round", now)
 
     def _take_proposal(self, cut: Cut, source: Endpoint | None, now: float) -> None:
-        self._proposal = cut, source
+        self._proposal, self._asker = (cut, source), None
         self._proposed = {removal.endpoint for removal in cut.removed}
         self._proposed.update(member.endpoint for member in (*cut.joined, *cut.updated))
         self._sent = sum(map(self._is_needed, self._entries[: self._sent]))
@@ -262,14 +269,16 @@ class Convergecast:
             self._gossip.flood(now)
             self._flooded(now)
 
-    def _repair_soon(self, now: float) -> None:
-        self._repair_at = min(self._repair_at, now + self._context.settings.probe_retry)
-        self.due = min(self.due, self._repair_at)
+    @property
+    def _carries_much(self) -> bool:
+        """Whether the change may hang on this member's entries: on any report, or on many votes."""
+        votes = sum(entry.voters.bit_count() for entry in self._entries if isinstance(entry, Vote))
+        return self._proposed is None or FEW_VOTES * votes >= self._configuration.voter_count
 
     def _send_detour(self, healthy: list[Endpoint], now: float) -> None:
         """Send all entries to the next subject other than the parent. It passes on those that are new."""
         others = [subject for subject in healthy if subject != self._parent]
-        if others and self._entries:
+        if others and self._entries and self._carries_much:
             self._context.stats["gossip_detours"] += 1
             self._carry(self._entries, others[self._detours % len(others)])
             self._detours += 1

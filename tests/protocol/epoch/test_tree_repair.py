@@ -6,16 +6,26 @@ from random import Random
 
 import pytest
 
-from rapid.consensus.statements import FAST, Vote
+from rapid.consensus.statements import FAST, Prepare, Rank, Vote
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.overlay.agreed_values import Value
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, Member, NodeId
-from rapid.protocol.epoch import inquiry
+from rapid.protocol.epoch import convergecast, inquiry
 from rapid.protocol.epoch.convergecast import find_parent
 from rapid.protocol.outputs import Flooded
 from tests.availability import tree
 from tests.detection.monitor_harness import queue_up
-from tests.protocol.epoch.test_convergecast import ALL_RINGS, DEPUTY, ROOT, VIEW, Proband, down, leaving
+from tests.protocol.epoch.test_convergecast import (
+    ALL_RINGS,
+    DEPUTY,
+    ROOT,
+    VIEW,
+    Proband,
+    down,
+    leaving,
+    removal,
+)
 
 
 def refused(endpoint, rings=1):
@@ -123,7 +133,46 @@ def test_an_observer_that_is_asked_for_a_report_on_its_way_sends_it_again():
     member.receive(1.0, alerts=(alert := down(member.others[0]),))
     member.run(1.5)
     member.receive(1.5, sender=ROOT, alerts=(alert,))
-    assert [(at, batch.alerts) for at, _, batch in member.run(1.9)] == [(1.6, (alert,))]
+    assert [(at, to, batch.alerts) for at, to, batch in member.run(1.9)] == [(1.5, ROOT, (alert,))]
+
+
+def test_an_asked_observer_reports_to_the_root_and_votes_along_the_tree():
+    member = Proband()
+    member.receive(1.0, sender=ROOT, alerts=(down(subject := member.others[0]),))
+    member.run(1.1)
+    member.receive(1.1, alerts=(down(subject, ALL_RINGS),))
+    assert [to for _, to, _ in member.run(1.2)] == [ROOT]
+    member.receive(1.2, proposals=(removal(subject),))
+    assert [to for _, to, batch in member.run(1.3) if batch.votes] == [member.parent]
+
+
+@pytest.mark.parametrize(("voters", "detours"), [(0b1, 0), (0b11, 1)])
+def test_only_many_votes_take_a_detour(monkeypatch, voters, detours):
+    monkeypatch.setattr(convergecast, "FEW_VOTES", 50)
+    member = Proband()
+    member.receive(
+        1.0, proposals=(cut := removal(member.others[0]),), votes=(Vote(FAST, cut.digest, voters),)
+    )
+    member.run(2.5)
+    assert member.context.stats["gossip_detours"] == detours
+
+
+@pytest.mark.parametrize(
+    ("reason", "entries"),
+    [
+        ("peer", {"collected": False}),
+        ("write", {"writes": (Value("name", 1, b""),)}),
+        ("classic_round", {"prepares": (Prepare(Rank(2, 0)),)}),
+        ("second_proposal", {"proposals": tuple(map(removal, VIEW.voters[-2:]))}),
+    ],
+)
+def test_a_flood_is_counted_by_its_reason_and_logged_by_the_member_that_begins_it(reason, entries):
+    member = Proband()
+    member.context.stats.update(counters := ["gossip_floods", f"flood_causes:{reason}"])
+    member.receive(1.0, **entries)
+    member.run(1.0)
+    assert [member.context.stats[name] for name in counters] == [2, 2]
+    assert member.events == [Flooded(reason, VIEW.version)] * (reason != "peer")
 
 
 def test_a_wave_of_joiners_that_arrives_in_slow_pieces_gets_one_proposal():
