@@ -30,9 +30,11 @@ SLOW_CALL = 30.0
 CLOSE_GRACE = 1.0
 """Seconds that closing waits for a running call of ``watch``."""
 FUTURE_GRACE = 3.0
-"""Seconds that ``watch`` waits for a returned future, which may as well last until its member's removal."""
+"""Seconds that ``watch`` waits for an awaitable other than a coroutine. It may last as long as its member."""
 
 _own_call: ContextVar[Future[None] | None] = ContextVar("rapid watch call", default=None)
+_origin: ContextVar[object] = ContextVar("rapid subscriber's call", default=None)
+"""Identifies a call, also in the tasks that it starts."""
 
 
 class WatchCalls:
@@ -93,7 +95,7 @@ class Subscription:
         self._lasting: set[asyncio.Future[Any]] = set()
         self._ended = False
         self._is_finished = False
-        self._calling: asyncio.Task[Any] | None = None
+        self._running: object = None
         self._is_draining = False
         """Whether the running call has waited for the sentinel, which then stays away until its end."""
 
@@ -121,8 +123,7 @@ class Subscription:
         self._is_draining = False
 
     def _on_sentinel_awaited(self, sentinel: _Sentinel) -> None:
-        caller = asyncio.current_task(sentinel.get_loop())
-        if sentinel is self._sentinel and caller is not None and caller is self._calling:
+        if sentinel is self._sentinel and self._running is not None and _origin.get() is self._running:
             self._is_draining = True
             sentinel.relief.set()
 
@@ -158,13 +159,13 @@ class Subscription:
 
         Calls share one until it is cancelled: a call may exit a context that an earlier one has entered.
         """
-        task = self._calling = asyncio.current_task()
+        task = asyncio.current_task()
         assert task is not None, "the worker has one"
         warning: asyncio.TimerHandle | None = None
 
         def is_awaited(result: object) -> bool:
             nonlocal warning
-            if inspect.isawaitable(result) and not (self._watches and asyncio.isfuture(result)):
+            if isinstance(result, Coroutine) if self._watches else inspect.isawaitable(result):
                 remedy = "give it a timeout, or start long work with asyncio.create_task()"
                 warning = task.get_loop().call_later(
                     SLOW_CALL, _report_slow_call, callback, SLOW_CALL, remedy
@@ -174,11 +175,14 @@ class Subscription:
         with _admit(self._watches, callback) as is_admitted:
             if not is_admitted:
                 return True
+            self._running = object()
+            _origin.set(self._running)
             result, error = await attempt(callback, argument, is_awaited=is_awaited)
             if warning is not None:
                 warning.cancel()
-            elif asyncio.isfuture(result) and not _is_task(result):
+            elif result is not None and inspect.isawaitable(result) and not _is_task(result):
                 _, error = await attempt(self._wait_briefly, callback, result)
+            self._running = None
         if self._is_draining and task.cancelling() and isinstance(error, asyncio.CancelledError):
             self.end()  # without a sentinel, any cancellation may be a shutdown
             return True
@@ -189,8 +193,9 @@ class Subscription:
             self._feed.callback_failed(callback, error)
         return not task.cancelling()
 
-    async def _wait_briefly(self, callback: object, future: asyncio.Future[Any]) -> None:
-        """Wait for a future, unless an earlier one still runs: a wait for each member would add up."""
+    async def _wait_briefly(self, callback: object, result: Awaitable[Any]) -> None:
+        """Wait for a result, unless an earlier one still runs: a wait for each member would add up."""
+        future = result if asyncio.isfuture(result) else create_held_task(self._finish(callback, result))
         if not (future.done() or self._lasting):
             await asyncio.wait([future], timeout=FUTURE_GRACE)
             if not future.done():
@@ -201,6 +206,12 @@ class Subscription:
             future.add_done_callback(self._lasting.discard)
         elif not future.cancelled():
             future.result()
+
+    async def _finish(self, callback: object, result: Awaitable[Any]) -> None:
+        """Await an object that is no future. Like one, it may be cancelled."""
+        _, error = await attempt(lambda: result)
+        if error is not None and not isinstance(error, asyncio.CancelledError):
+            self._feed.callback_failed(callback, error)
 
 
 def call_on_this_thread(feed: Feed, calls: Iterable[Call], watches: WatchCalls | None) -> None:
@@ -222,7 +233,7 @@ def _admit(watches: WatchCalls | None, callback: object) -> AbstractContextManag
 
 
 def _is_task(future: object) -> bool:
-    return hasattr(future, "get_coro")  # a task factory may use another class
+    return asyncio.isfuture(future) and hasattr(future, "get_coro")  # a task factory may use another class
 
 
 def _report_slow_call(callback: object, seconds: float, remedy: str) -> None:

@@ -41,11 +41,23 @@ async def test_calls_that_never_wait_apply_a_view_at_once(network):
     assert sizes == [3, 3, 3]
 
 
+class Handle:
+    """Can be awaited without being a future, as the jobs of some libraries can."""
+
+    def __init__(self):
+        self._future = asyncio.Future()
+        self.cancel, self.done = self._future.cancel, self._future.done
+
+    def __await__(self):
+        return self._future.__await__()
+
+
+@pytest.mark.parametrize("kind", [asyncio.Future, Handle])
 @virtual
-async def test_a_future_may_last_until_the_removal_of_its_member(network):
+async def test_a_future_may_last_until_the_removal_of_its_member(network, kind):
     (member, other, *_), futures = await network.start(4), {}
     member.watch(
-        joined=lambda peer: futures.setdefault(peer.endpoint, asyncio.Future()),
+        joined=lambda peer: futures.setdefault(peer.endpoint, kind()),
         removed=lambda peer: futures.pop(peer.endpoint).cancel(),
     )
     await network.until(lambda: len(futures) == 4, timeout=4)
@@ -53,6 +65,7 @@ async def test_a_future_may_last_until_the_removal_of_its_member(network):
     await network.until(lambda: len(futures) == 3, timeout=1)
     await member.close()
     assert not any(future.done() for future in futures.values())
+    assert not member.stats["callbacks_failed"]
 
 
 @pytest.mark.parametrize("leaves", [False, True])
@@ -74,7 +87,7 @@ async def test_a_call_finishes_its_work_after_the_close(network, leaves):
 
 
 @pytest.mark.parametrize("leaves", [False, True])
-@pytest.mark.parametrize("how", ["gather", "await", "cancel"])
+@pytest.mark.parametrize("how", ["gather", "await", "cancel", "helper"])
 async def test_a_call_may_wait_for_all_other_tasks(leaves, how):
     own, drained = asyncio.all_tasks(), asyncio.Event()
 
@@ -84,6 +97,8 @@ async def test_a_call_may_wait_for_all_other_tasks(leaves, how):
         while others := asyncio.all_tasks() - own - {asyncio.current_task()}:
             for task in others if how == "cancel" else ():
                 task.cancel()
+            if how == "helper":  # as wait_for() does in Python 3.11
+                await asyncio.create_task(asyncio.wait(others))
             await (others.pop() if how == "await" else asyncio.gather(*others, return_exceptions=True))
         drained.set()
 
