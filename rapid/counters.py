@@ -27,6 +27,7 @@ COUNTERS: Final[dict[str, str]] = {
     "flood_causes:lease": "The decision took so long that this member's lease was at risk.",
     "flood_causes:second_proposal": "Members proposed different cuts.",
     "flood_causes:classic_round": "A classic round began.",
+    "flood_causes:quorum_check": "So many members failed that this one began to check its quorum.",
     "flood_causes:write": "A member wrote an agreed value, which never takes the tree.",
     "gossip_detours": "Times that this member sent its reports and votes to the root by another way.",
     "reports_requested": "Reports for which this member, as the root of the tree, asked their observers.",

@@ -42,8 +42,8 @@ class Convergecast:
 
     Only the root can tell whether the change still advances, so only the root and its observers time out. The
     observers wait for as long as the root tells them that it waits too. The gossip then floods all entries,
-    and ``flooded`` is called. A second proposal, a classic round, a write or a peer's flood has that effect
-    at once.
+    and ``flooded`` is called. A second proposal, a classic round, a write, a check of the quorum or a peer's
+    flood has that effect at once.
     """
 
     def __init__(
@@ -147,6 +147,10 @@ class Convergecast:
             self._carriers.remove(peer)
             self._repair_at = min(self._repair_at, now + self._context.settings.probe_retry)
             self.due = min(self.due, self._repair_at)
+
+    def on_quorum_check(self, now: float) -> None:
+        """Handle that this member sends its full state, which makes the receiver flood."""
+        self._flood("quorum_check", now)
 
     def wake(self, now: float) -> None:
         """Pass a new proposal on, send the parent the entries that it lacks, and repair the tree."""

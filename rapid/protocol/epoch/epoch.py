@@ -552,6 +552,8 @@ class Epoch:
         if other is None:
             return
         self._stats["random_syncs"] += 1
+        if self._convergecast is not None:
+            self._convergecast.on_quorum_check(now)
         # no digest reveals that a non-voter's report or withdrawal was lost, so it resends all of them
         if self.votes or (self.gossip.count and now >= self._resend_at):
             self._context.outbox.send(other, self.gossip.full_state(complete=self.votes))

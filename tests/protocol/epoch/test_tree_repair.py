@@ -175,6 +175,15 @@ def test_a_flood_is_counted_by_its_reason_and_logged_by_the_member_that_begins_i
     assert member.events == [Flooded(reason, VIEW.version)] * (reason != "peer")
 
 
+def test_a_member_that_doubts_the_quorum_names_that_as_the_cause_of_its_flood():
+    member = Proband()
+    for ring, subject in enumerate(VIEW.subjects(member.me)[:6]):
+        member.epoch.alert(VIEW.member(subject), Status.DOWN, 1 << ring, 1.0, AlertReason.SILENT)
+    assert member.floods_at(2.5) is not None
+    assert member.events == [Flooded("quorum_check", VIEW.version)]
+    assert member.context.stats["flood_causes:quorum_check"] == 1
+
+
 def test_a_wave_of_joiners_that_arrives_in_slow_pieces_gets_one_proposal():
     joiners = [Member(Endpoint("joiner", port), NodeId.draw(Random(1000 + port))) for port in range(1, 9)]
     alerts = tuple(Alert(None, joiner, Status.UP, ALL_RINGS) for joiner in joiners)
