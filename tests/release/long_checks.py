@@ -1,7 +1,8 @@
 """Run the long checks and the measurements on one commit, and write their tables: ``make long-checks``.
 
 A second call skips the checks that have passed with the same files in rapid/, so a mended test does not
-repeat the other checks. Logs and results are in build/long-checks.
+repeat the other checks. Logs and results are in build/long-checks. ``--write-docs`` also records the results
+in the repository, so that another checkout can continue.
 """
 
 import argparse
@@ -22,6 +23,7 @@ from tests.compat.releases import COMMITS
 from tests.release.resume import read_outcomes
 
 ROOT = Path(__file__).parents[2]
+RECORD = "tests/release/long_checks.json"
 HEADING = "## Results of the long checks"
 _TOTALS = (
     (r"^=* ?(?:\d+ \w+, )*?(\d+) passed\b", "{:,} tests pass."),
@@ -95,13 +97,14 @@ OMITTED = (
 FIGURES = {
     "availability": Check("faults in virtual time", "make availability-tables", 2),
     "simulated": _paper("the paper's studies", "studies", 5),
-    "headline": _paper("a plain program", "plain,calls", 8),
-    "peers": _paper("other systems", "peers,cold,faults,noise", 51),
+    "peers": _paper("a plain program and other systems", "plain,peers,cold", 26),
+    "faults": _paper("faulty links", "faults,noise", 32),
     "large": _paper("1,000 and 2,000 members", "slowed", 25, " --peers none"),
-    "work": _paper("exclusive work", "exclusive,directory,busy,throughput,hand-off,locks", 75),
+    "busy": _paper("a busy application", "busy,throughput", 60),
+    "work": _paper("exclusive work and calls", "exclusive,directory,calls,hand-off,locks", 16),
     "uses": _paper("applications", "publish,placement,discovery,datastore,torchrun", 39),
 }
-"""The measurements of docs/performance.md."""
+"""The measurements of docs/performance.md. Each gives whole tables."""
 
 
 def find_commit(root):
@@ -122,8 +125,24 @@ def summarize(log):
     return sentences.replace(" 1 are ", " 1 is ")
 
 
-def read_results(out):
-    return {file.stem: json.loads(file.read_text()) for file in out.glob("*.json")}
+def read_results(root, out):
+    """Return the latest result of each check, from this checkout or from the record."""
+    found = list(json.loads(record.read_text()).items()) if (record := root / RECORD).exists() else []
+    found += [(file.stem, json.loads(file.read_text())) for file in out.glob("*.json")]
+    return dict(sorted(found, key=lambda named: named[1]["ended"]))
+
+
+def record_results(root, out):
+    """Store the results in the repository, and return them."""
+    results = read_results(root, out)
+    (root / RECORD).write_text(json.dumps(results, indent=1, sort_keys=True) + "\n")
+    return results
+
+
+def list_open(checks, results, library):
+    """Return the names of the checks that have not passed with this library and their present command."""
+    wanted = {name: {"library": library, "command": one.command, "ok": True} for name, one in checks.items()}
+    return [name for name, facts in wanted.items() if not results.get(name, {}).items() >= facts.items()]
 
 
 def run(checks, root, out):
@@ -132,11 +151,8 @@ def run(checks, root, out):
     out.mkdir(parents=True, exist_ok=True)
     # the variables of the outer make, such as OPTIONS, are not for the checks
     variables = {name: value for name, value in os.environ.items() if name not in ("MAKEFLAGS", "OPTIONS")}
-    for name, check in checks.items():
-        same, earlier = {"library": library, "command": check.command}, read_results(out).get(name, {})
-        if earlier.items() >= same.items() and earlier["ok"]:
-            continue
-        ledger = out / f"{name}-{library[:12]}.txt"
+    for name in list_open(checks, read_results(root, out), library):
+        check, ledger = checks[name], out / f"{name}-{library[:12]}.txt"
         flags = f"--verbose --durations=20 -p tests.release.resume --resume={shlex.quote(str(ledger))}"
         environment = variables | ({"PYTEST_FLAGS": flags} if check.resumes else {})
         print(f"{name}: {check.command} (about {check.minutes} min)", flush=True)
@@ -151,7 +167,8 @@ def run(checks, root, out):
             printed = ", ".join(f"{n} {name}" for name, n in Counter(read_outcomes(ledger).values()).items())
         text = summarize(printed) if ok else "**It fails.**"
         machine = f"{os.cpu_count()} cores, {platform.system()}, Python {platform.python_version()}"
-        result = same | {"ok": ok, "commit": commit, "text": text, "machine": machine, "ended": time.time()}
+        result = {"library": library, "command": check.command, "ok": ok, "commit": commit, "text": text}
+        result |= {"machine": machine, "ended": time.time()}
         (out / f"{name}.json").write_text(json.dumps(result))
         print(f"{name}: {text} ({time.monotonic() - began:.0f} s, {log})", flush=True)
         failed += [name] * (not ok)
@@ -160,16 +177,18 @@ def run(checks, root, out):
 
 def format_section(checks, results):
     """Return the section of the manual. It names each library once, by its last commit that has a result."""
-    if missing := [name for name in checks if name not in results]:
-        raise SystemExit(f"these checks have not run: {', '.join(missing)}")
-    tables, in_order = {}, sorted(results.values(), key=itemgetter("ended"))
+    tables, missing, in_order = {}, [], sorted(results.values(), key=itemgetter("ended"))
     commits = {result["library"]: result["commit"] for result in in_order}
     for name, check in checks.items():
-        result = results[name]
+        if (result := results.get(name)) is None:
+            missing.append(f"`{check.command}`")
+            continue
         row = f"| {check.what} | `{result['command']}` | {result['text']} |\n"
         tables.setdefault((commits[result["library"]], result["machine"]), []).append(row)
     parts = [f"{HEADING}\n\n`make long-checks` runs these checks, which take too long for every change.\n"]
     parts.append(f"It does not run {', '.join(OMITTED)}.\n")
+    if missing:
+        parts.append(f"**These checks have not run:** {', '.join(missing)}.\n")
     for (commit, machine), rows in tables.items():
         parts.append(f"With the library of commit {commit}, on {machine}:\n")
         parts.append("| check | command | result |\n|---|---|---|\n" + "".join(rows))
@@ -186,14 +205,17 @@ def replace_section(page, section):
 
 
 def write_docs(out):
-    """Write the results of the checks and all tables of figures into the manual. Return the exit status."""
-    results, docs = read_results(out), ROOT / "docs"
-    if missing := [name for name in FIGURES if not results.get(name, {}).get("ok")]:
-        raise SystemExit(f"these measurements have not run: {', '.join(missing)}")
+    """Write the results so far into the manual. Return those checks that this library has yet to pass."""
+    results, docs, build = record_results(ROOT, out), ROOT / "docs", ROOT / "build"
     replace_section(docs / "verification.md", format_section(CHECKS, results))
-    tables = (ROOT / "build" / "availability" / "tables.md").read_text()
-    replace_section(docs / "performance.md", tables)
-    return subprocess.call([sys.executable, "-m", "benchmarks.paper", "--write-docs"], cwd=ROOT)
+    if (tables := build / "availability" / "tables.md").exists():
+        replace_section(docs / "performance.md", tables.read_text())
+    command = [sys.executable, "-m", "benchmarks.paper", "--write-docs"]
+    # status 1 only says that some tables stay, which another checkout may have written
+    if (build / "paper").exists() and subprocess.call(command, cwd=ROOT) > 1:
+        raise SystemExit("the tables of figures could not be written")
+    library = subprocess.check_output(["git", "rev-parse", "HEAD:rapid"], cwd=ROOT, text=True).strip()
+    return list_open(CHECKS | FIGURES, results, library)
 
 
 def main():
@@ -211,7 +233,8 @@ def main():
     if unknown := set(options.names) - every.keys():
         parser.error(f"unknown checks: {', '.join(sorted(unknown))}; expected some of {', '.join(every)}")
     if options.write_docs:
-        sys.exit(write_docs(out))
+        if left := write_docs(out):
+            raise SystemExit(f"written, but these have yet to pass with this library: {', '.join(left)}")
     elif failed := run({name: every[name] for name in options.names or every}, ROOT, out):
         raise SystemExit(f"failed: {', '.join(failed)}")
 

@@ -11,10 +11,12 @@ from .long_checks import (
     CHECKS,
     FIGURES,
     HEADING,
+    RECORD,
     ROOT,
     Check,
     format_section,
     read_results,
+    record_results,
     replace_section,
     run,
 )
@@ -28,7 +30,7 @@ TINY = {
 
 
 def commit(root, file="rapid/a.py"):
-    (root / file).parent.mkdir(exist_ok=True)
+    (root / file).parent.mkdir(parents=True, exist_ok=True)
     (root / file).touch()
     run_command("git", "add", file, cwd=root)
     identity = ("-c", "user.name=a", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false")
@@ -45,11 +47,11 @@ def root(tmp_path):
 def test_only_a_check_that_has_passed_with_this_library_is_skipped(root, tmp_path):
     out, page = tmp_path / "out", tmp_path / "page.md"
     assert run(TINY, root, out) == ["worlds"]
-    assert "It fails" in format_section(TINY, read_results(out))
+    assert "It fails" in format_section(TINY, read_results(root, out))
     (tmp_path / "mended").touch()
     assert (run(TINY, root, out), (tmp_path / "runs").read_text()) == ([], "\n")
     page.write_text(f"# A\n\n{HEADING}\n\nstale\n\n## Next\n")
-    replace_section(page, format_section(TINY, read_results(out)))
+    replace_section(page, format_section(TINY, read_results(root, out)))
     assert "| 1,204 tests pass. 3 are skipped. |" in page.read_text()
     assert page.read_text().endswith("| 17 worlds pass. |\n\n## Next\n")
     assert (page.read_text().count("of commit"), "stale" in page.read_text()) == (1, False)
@@ -58,7 +60,7 @@ def test_only_a_check_that_has_passed_with_this_library_is_skipped(root, tmp_pat
     commit(root, "rapid/b.py")
     run({"tests": TINY["tests"]}, root, out)
     assert (tmp_path / "runs").read_text() == "\n\n"
-    assert format_section(TINY, read_results(out)).count("of commit") == 2
+    assert format_section(TINY, read_results(root, out)).count("of commit") == 2
 
 
 def test_a_second_attempt_repeats_only_the_failed_tests_and_counts_all(root, tmp_path):
@@ -79,14 +81,32 @@ def test_a_second_attempt_repeats_only_the_failed_tests_and_counts_all(root, tmp
     assert run(checks, root, tmp_path / "out") == ["a"]
     (tmp_path / "mended").touch()
     assert run(checks, root, tmp_path / "out") == []
-    assert read_results(tmp_path / "out")["a"]["text"] == "2 tests pass."
+    assert read_results(root, tmp_path / "out")["a"]["text"] == "2 tests pass."
 
 
-def test_a_changed_tree_or_a_missing_result_is_refused(root, tmp_path):
+def test_another_checkout_continues_from_the_recorded_results(root, tmp_path):
+    commit(root, "tests/release/a.py")
+    assert run(TINY, root, tmp_path / "out") == ["worlds"]
+    record_results(root, tmp_path / "out")
+    commit(root, RECORD)
+    run_command("git", "clone", root, clone := tmp_path / "clone")
+    (tmp_path / "mended").touch()
+    assert (run(TINY, clone, tmp_path / "other"), (tmp_path / "runs").read_text()) == ([], "\n")
+    section = format_section(TINY, read_results(clone, tmp_path / "other"))
+    assert "1,204 tests pass" in section
+    assert "17 worlds pass" in section
+
+
+def test_the_page_names_the_checks_that_have_not_run(root, tmp_path):
+    run({"tests": TINY["tests"]}, root, tmp_path / "out")
+    section = format_section(TINY, read_results(root, tmp_path / "out"))
+    assert f"have not run:** `{TINY['worlds'].command}`." in section
+    assert "1,204 tests pass" in section
+
+
+def test_a_changed_tree_is_refused(root, tmp_path):
     with pytest.raises(SystemExit, match="new-file"):
         run({"a": Check("a", "touch new-file", 1)}, root, tmp_path / "out")
-    with pytest.raises(SystemExit, match="have not run: tests, worlds"):
-        format_section(TINY, read_results(tmp_path / "out"))
 
 
 @pytest.mark.parametrize("name", CHECKS | FIGURES)
