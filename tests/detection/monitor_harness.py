@@ -73,6 +73,8 @@ class Bench:
         self.checks: list[tuple[float, Endpoint, int]] = []
         """When the application was asked about which subject, for the probe of which number."""
         self.verdicts: dict[Endpoint, float] = {}
+        self.is_alone: dict[Endpoint, bool] = {}
+        """What the first verdict on each subject has said of the others."""
         self.changing = False
         """Whether a change of the view is under way."""
         self.monitor = Monitor(
@@ -117,8 +119,9 @@ class Bench:
                     self._probe(edge)
                 case CheckSubject(edge):
                     self._check(edge)
-                case Faulty(edge):
+                case Faulty(edge, is_alone):
                     self.verdicts.setdefault(edge.subject.endpoint, self.now)
+                    self.is_alone.setdefault(edge.subject.endpoint, is_alone)
 
     def sleep(self, seconds: float) -> None:
         """This process does nothing for a while, not even receive."""

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from itertools import pairwise
 from math import inf
+from random import Random
 
 import pytest
 
 from rapid.detection.alert import AlertReason
 from rapid.detection.edge import INITIAL_MISSES_ALLOWED
 from rapid.detection.failure_detector import ConsecutiveDetector, FailureDetectorFactory
+from rapid.overlay.member import Member, NodeId
 
 from .monitor_harness import LAN, RTT, SLACK, Bench, with_every_detector
 
@@ -207,3 +209,22 @@ def test_a_subject_that_has_provably_ended_is_faulty_once_and_without_a_probe() 
     [step] = bench.monitor.on_ended({edge.subject.node_id})
     assert (step.edge, edge.faulty, edge.reason) == (edge, True, AlertReason.REFUSED)
     assert not bench.monitor.on_ended({edge.subject.node_id})
+
+
+@pytest.mark.parametrize(
+    ("fault", "failed", "durable", "is_alone"),
+    [
+        ("refuses_from", 1, False, True),
+        ("refuses_from", 1, True, False),
+        ("refuses_from", 2, False, False),
+        ("silent_from", 1, False, False),
+    ],
+)
+def test_only_a_single_killed_subject_without_a_file_is_reported_as_alone(fault, failed, durable, is_alone):
+    bench = Bench()
+    bench.run(20.0)
+    bench.edge(bench.one).subject = Member(bench.one, NodeId.draw(Random(1), durable=durable))
+    for endpoint in (bench.one, bench.other)[:failed]:
+        setattr(bench.subjects[endpoint], fault, bench.now)
+    bench.until_verdict(bench.one)
+    assert bench.is_alone[bench.one] is is_alone

@@ -113,9 +113,9 @@ def test_a_member_leaves_although_the_root_is_silent():
 class Proband:
     """The epoch of one member of ``VIEW``."""
 
-    def __init__(self, me=None):
+    def __init__(self, me=None, **settings):
         self.me = me or next(one for one in VIEW.voters[1:] if ROOT not in VIEW.subjects(one))
-        self.context = new_context(self.me, Settings.lan(), Random(1), {})
+        self.context = new_context(self.me, Settings.lan(**settings), Random(1), {})
         self.epoch = Epoch(self.context, VIEW, 0.0)
         self.subjects = list(dict.fromkeys(VIEW.subjects(self.me)))
         self.parent = parent_of(VIEW, self.me)
@@ -328,3 +328,4 @@ def test_while_leases_wait_for_the_decision_missing_votes_are_flooded_soon():
     member.receive(1.0, proposals=(removal(member.others[0]),))
     flooded = next(at for at, _, batch in member.run(2.0) if not batch.collected)
     assert flooded == pytest.approx(1.0 + hold_up(Settings.lan().lease, VIEW.voter_count))
+    assert member.context.stats["flood_causes:lease"] == 1

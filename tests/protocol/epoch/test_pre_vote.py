@@ -134,6 +134,42 @@ def test_many_voters_check_only_when_a_third_are_failing_or_half_are_reported(ri
     assert not voter.check.waits, "one check for each wave"
 
 
+def report_split(others):
+    """Five of 60 members are stable, and so many others have one report of a member that stays."""
+    voter, silent = Voter(60), list(map(at, range(55, 60)))
+    for number in range(55, 60):
+        voter.learn(number, ALL, 10.0)
+    rings = {number: voter.view.observers(at(number)) for number in range(3, 55)}
+    doubted = [number for number in rings if rings[number][0] not in silent][:others]
+    for number in doubted:
+        voter.learn(number, 1, 10.0)
+    for number in rings.keys() - doubted:  # the reports of those who go show no split
+        for ring in (ring for ring, observer in enumerate(rings[number]) if observer in silent):
+            voter.learn(number, 1 << ring, 10.0)
+    return voter, silent
+
+
+@pytest.mark.parametrize(("others", "is_split"), [(24, False), (25, True)])
+def test_a_removal_waits_if_the_staying_members_report_half_of_the_voters(others, is_split):
+    voter, silent = report_split(others)
+    voter.check.review(10.0)
+    voter.check.detect_split(silent, 11.0)
+    assert voter.links.may_be_stalled(at(4), 12.0) is is_split
+
+
+def test_a_split_delays_only_removals_for_silence_and_only_once():
+    voter, silent = report_split(25)
+    voter.check.detect_split(silent, 10.0)
+    voter.check.review(10.0)
+    voter.check.detect_split([], 10.0)
+    assert not voter.links.may_be_stalled(at(4), 10.1)
+    ends = []
+    voter.links.end_outage = lambda *times: ends.append(times)
+    for now in 11.0, 30.0:
+        voter.check.detect_split(silent, now)
+    assert ends == [(6.0, 11.0)]
+
+
 def test_a_removal_is_proposed_only_once_a_majority_has_answered():
     voter = Voter(24, voters=21)
     voter.hears(10.0, alerts=(voter.down(23)._replace(reason=AlertReason.SILENT),))

@@ -122,6 +122,50 @@ def test_a_busy_root_asks_only_when_the_queues_have_had_time_to_drain():
     assert {at for at, _, batch in root.run(6.0) if batch.alerts} == {3.0 + 0.6 + 1.0}
 
 
+def test_a_doubtful_report_does_not_keep_the_root_from_asking_about_others():
+    root = Proband(ROOT)
+    root.receive(1.0, alerts=(down(root.others[0]), credible := refused(root.others[1])))
+    assert {batch.alerts for _, _, batch in root.run(1.9)} == {(credible,)}
+
+
+def test_the_root_asks_nobody_once_it_has_proposed():
+    root = Proband(ROOT)
+    root.receive(1.0, alerts=(down(root.others[0], ALL_RINGS), refused(root.others[1])))
+    root.run(1.9)
+    assert root.epoch.agreement.proposal == removal(root.others[0])
+    assert not root.context.stats["reports_requested"]
+
+
+def test_a_sign_of_life_of_the_root_is_no_request():
+    member = Proband()
+    member.receive(1.0, sender=ROOT)
+    member.receive(1.0, alerts=(down(member.others[0]),))
+    assert [to for _, to, _ in member.run(1.5)] == [member.parent]
+
+
+def test_the_timeouts_grow_with_that_of_the_fast_round():
+    root = Proband(ROOT, fast_round_timeout=3.0)
+    root.receive(1.0, alerts=(down(root.others[0]),))
+    assert root.floods_at(10.0) == 7.0
+
+
+@pytest.mark.parametrize(("me", "repairs"), [(None, False), (ROOT, True)])
+def test_lag_puts_off_a_detour_but_not_the_sign_of_life(me, repairs):
+    member = Proband(me)
+    queue_up(member.context.delays, 1.0, 1.0)
+    member.receive(1.0, alerts=(down(member.others[0]),))
+    member.run(1.9)
+    assert bool(member.run(2.1)) is repairs
+
+
+def test_the_root_waits_for_further_leaves_if_several_arrive():
+    root = Proband(ROOT)
+    root.receive(1.0, alerts=tuple(map(leaving, root.others[:2])))
+    root.receive(1.05, alerts=(leaving(root.others[2]),))
+    root.run(1.2)
+    assert root.epoch.agreement.proposal.size == 3
+
+
 def test_the_root_asks_a_limited_number():
     root = Proband(ROOT)
     root.receive(1.0, alerts=tuple(map(refused, root.others[:30])))
