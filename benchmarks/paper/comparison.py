@@ -14,7 +14,6 @@ from benchmarks.paper.results import Results, label
 from benchmarks.paper.tables import Figure, Table
 from rapid.bench.published import BOOTSTRAP, CRASH, SIZES, VIEWS, Published
 from rapid.bench.tables import NOTHING
-from rapid.bench.virtual import MODELS
 from rapid.simulation.studies.spectrum import PAPER_BOUND
 
 _SYSTEMS = (*OURS, "memberlist", "zookeeper")
@@ -88,8 +87,7 @@ def _side_by_side(
         "simulated": results.of("simulated"),
     }
     slowed = results.of("slowed").where(experiment=experiment)
-    names = dict.fromkeys([*_SYSTEMS, *sources["measured"].list_systems(), *slowed.list_systems()])
-    systems = [name for name in names if name not in MODELS.values()]
+    systems = dict.fromkeys([*_SYSTEMS, *sources["measured"].list_systems(), *slowed.list_systems()])
     rows: dict[tuple[int, str], Sequence[str | Figure]] = {(n, "paper"): row for n, row in published.items()}
     for source, runs in sources.items():
         for nodes in runs.where(experiment=experiment).distinct("nodes"):
@@ -98,7 +96,6 @@ def _side_by_side(
     for layout, nodes in dict.fromkeys((run.layout, run.nodes) for run in slowed if run.counts):
         alike = slowed.where(layout=layout, nodes=nodes)
         rows[nodes, layout.annotate("measured")] = [measure(alike.where(system=name)) for name in systems]
-        rows[nodes, layout.annotate("model")] = [measure(alike.where(system=MODELS[name])) for name in OURS]
     spread = results.of("spread").where(experiment=experiment)
     for layout, nodes, seconds in dict.fromkeys((r.layout, r.nodes, r.spread) for r in spread if r.counts):
         alike = spread.where(layout=layout, nodes=nodes, spread=seconds)

@@ -101,7 +101,7 @@ def larger(results: Results) -> Table:
 
 
 def slowed(results: Results) -> Table:
-    """Return the paper's size on one machine, beside the model's prediction."""
+    """Return the paper's size on one machine."""
     runs = results.of("slowed")
     columns = {
         "warm bootstrap, s": ("bootstrap", "bootstrap_seconds"),

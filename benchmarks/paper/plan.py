@@ -162,7 +162,7 @@ def _bench(
     } | overrides
     command = _python("rapid", f"bench run {' '.join(experiments)} --resume --peers={','.join(peers)}")
     command += tuple(f"--{name}={value:g}" for name, value in options.items())
-    command += (f"--db={setup.out / part / RESULTS}",)
+    command += ("--measure-only", f"--db={setup.out / part / RESULTS}")
     if setup.inventory is not None:
         command += (f"--inventory={setup.inventory}",)
     runs = tuple(product(experiments, peers, [nodes], [number]))

@@ -21,8 +21,6 @@ STEP = "step"
 _LABELS = {
     "rapid-embedded": "rapid",
     "rapid-voters": "rapid, five voters",
-    "rapid-model": "model",
-    "rapid-voters-model": "model, five voters",
     "rapid-release": "0.1.0",
     "rapid-0.2.0": "0.2.0",
     "rapid-0.3.0": "0.3.0",
