@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from statistics import median
-
+from benchmarks.paper.tables import Figure
 from tests.availability.__main__ import BUILD, ROOT, run
 
 RUNS, RUNS_WITH_LOSS = 5, 20
@@ -32,7 +31,7 @@ SECTION = """\
 ## Availability
 
 `make availability` runs fixed [fault scenarios](verification.md#availability) in virtual time. This table
-shows how long it takes to remove the faulty members, as the median of {runs} runs:
+shows how long it takes to remove the faulty members, as the median and range of {runs} runs:
 
 | scenario | time until removal, s | view changes | healthy members removed in all runs |
 |---|---|---|---|
@@ -41,30 +40,30 @@ shows how long it takes to remove the faulty members, as the median of {runs} ru
 When the owner of a lock or shard loses its lease, its work is interrupted. The next table counts how
 often that happened to healthy owners:
 
-| scenario | runs | leases lost in all runs |
+| scenario | runs | leases lost in a run |
 |---|---|---|
 {leases}
 
 Members renew their leases often, so that a few lost packets do no harm. That costs traffic: each of five
-idle owners sends {frames:.1f} frames per second, including its probes.
+idle owners sends {frames} frames per second, including its probes.
 """
 
 
 def format_section(results):
     """Return the section for these runs of each story."""
 
-    def middle(name, figure):
-        return median(one[figure] for one in results[name])
+    def cell(name, figure):
+        return Figure([one[figure] for one in results[name]]).format()
 
     def total(name, figure):
         return sum(one[figure] for one in results[name])
 
     removals = (
-        f"| {title} | {middle(name, 'stayed'):.1f} | {middle(name, 'views'):g} | {total(name, 'evictions')} |"
+        f"| {title} | {cell(name, 'stayed')} | {cell(name, 'views')} | {total(name, 'evictions')} |"
         for name, title in REMOVALS.items()
     )
-    leases = (f"| {name} | {len(results[name])} | {total(name, 'interruptions'):,} |" for name in LEASES)
-    frames = middle(IDLE, "frames")
+    leases = (f"| {name} | {len(results[name])} | {cell(name, 'interruptions')} |" for name in LEASES)
+    frames = cell(IDLE, "frames")
     return SECTION.format(runs=RUNS, removals="\n".join(removals), leases="\n".join(leases), frames=frames)
 
 
