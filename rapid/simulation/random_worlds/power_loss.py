@@ -7,7 +7,7 @@ from collections.abc import Callable
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint
 from rapid.protocol.node import Node
-from rapid.protocol.outputs import OtherClusterFound
+from rapid.protocol.outputs import Left, OtherClusterFound
 from rapid.settings import Settings
 from rapid.simulation.engine.process import Host
 from rapid.simulation.links import Link
@@ -115,6 +115,14 @@ class PowerLoss(RandomWorld):
                     return
         world.violated("liveness", f"the processes do not all have a quorum again: {world.summary()}")
 
+    def has_ended(self) -> bool:
+        """Return whether the last voter has left for good, with no living member to take its vote."""
+        world = self.world
+        if any(host.disk and host.disk.configuration for host in world.hosts):
+            return False
+        voters = (world.processes_of(host.endpoint)[-1] for host in world.hosts if self.votes(host))
+        return all(any(isinstance(event, Left) for _, event in voter.events) for voter in voters)
+
     def is_whole(self) -> bool:
         """Return whether every process runs, and is a member of a view with a quorum."""
         views = self.views()
@@ -136,6 +144,7 @@ class PowerLoss(RandomWorld):
     def start_some(self, share: float) -> None:
         """Start each process that does not run, with this probability."""
         rng, world = self.rng, self.world
+        self.has_lost_state |= self.has_ended()
         pause = rng.choice((0.0, 0.0, 0.3, 3.0))
         for member in rng.sample(self.members, len(self.members)):
             if not world.processes_of(member)[-1].alive and rng.random() < share:

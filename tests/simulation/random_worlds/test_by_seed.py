@@ -84,6 +84,7 @@ HOLD: list[tuple[type[RandomWorld], int]] = [
     (PowerLoss, 14070634),
     (PowerLoss, 14079674),
     (PowerLoss, 14084194),
+    (PowerLoss, 9329944),
     (Overloaded, 52003943),
     (Voting, 63002911),
     (Recycled, 0),
