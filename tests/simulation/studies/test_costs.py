@@ -63,8 +63,10 @@ def test_probes_and_acks_are_kept_apart() -> None:
 
 
 def test_section_6_messages_a_member_do_not_grow_with_the_cluster() -> None:
-    small, large = cost(80), cost(240)
-    assert large.change.most_sent < 1.5 * small.change.most_sent
+    # the root sends up to 2 K more if reports are late, which depends on the seed
+    small, large = [cost(80, seed).change for seed in range(1, 5)], cost(240).change
+    assert large.most_sent < 1.5 * max(one.most_sent for one in small)
+    assert large.mean_sent < 1.1 * min(one.mean_sent for one in small)
 
 
 def test_rows_come_in_the_order_asked_for() -> None:
