@@ -208,7 +208,7 @@ class Subscription:
             future.result()
 
     async def _finish(self, callback: object, result: Awaitable[Any]) -> None:
-        """Await an object that is no future. Like one, it may be cancelled."""
+        """Await an awaitable other than a future. Its cancellation does not count as a failure."""
         _, error = await attempt(lambda: result)
         if error is not None and not isinstance(error, asyncio.CancelledError):
             self._feed.callback_failed(callback, error)

@@ -74,7 +74,7 @@ class Bench:
         """When the application was asked about which subject, for the probe of which number."""
         self.verdicts: dict[Endpoint, float] = {}
         self.is_alone: dict[Endpoint, bool] = {}
-        """What the first verdict on each subject has said of the others."""
+        """The field ``is_alone`` of the first verdict on each subject."""
         self.changing = False
         """Whether a change of the view is under way."""
         self.monitor = Monitor(

@@ -1,4 +1,4 @@
-"""A stream that fails without a refusal is no failed probe, but a reason to ask again."""
+"""A stream that fails without a refusal causes another probe, and does not count as a failed one."""
 
 import pytest
 
