@@ -6,6 +6,7 @@ in the repository, so that another checkout can continue.
 """
 
 import argparse
+import hashlib
 import json
 import os
 import platform
@@ -107,15 +108,23 @@ FIGURES = {
 """The measurements of docs/performance.md. Each gives whole tables."""
 
 
+def _git(root, *arguments):
+    return subprocess.check_output(["git", *arguments], cwd=root, text=True).strip()
+
+
+def digest_library(root):
+    """Return a hash of the committed library. It ignores ``.dev0``, so the checks can precede the release."""
+    files = re.sub(r".*\t__init__\.py\n?", "", _git(root, "ls-tree", "HEAD:rapid"))
+    first = _git(root, "show", "HEAD:rapid/__init__.py")
+    released = re.sub(r'(?m)^(__version__ = "[\d.]+)\.dev\d+', r"\1", first)
+    return hashlib.sha256((files + released).encode()).hexdigest()
+
+
 def find_commit(root):
-    """Return the commit of a tree that has no changes, and git's hash of its library."""
-
-    def git(*arguments):
-        return subprocess.check_output(["git", *arguments], cwd=root, text=True).strip()
-
-    if changed := git("status", "--porcelain"):
+    """Return the commit of a tree that has no changes."""
+    if changed := _git(root, "status", "--porcelain"):
         raise SystemExit(f"the results must belong to one commit; commit or remove:\n{changed}")
-    return git("rev-parse", "--short=12", "HEAD"), git("rev-parse", "HEAD:rapid")
+    return _git(root, "rev-parse", "--short=12", "HEAD")
 
 
 def summarize(log):
@@ -147,7 +156,7 @@ def list_open(checks, results, library):
 
 def run(checks, root, out):
     """Run the checks that have not passed with this library, one at a time. Return the names that fail."""
-    (commit, library), failed = find_commit(root), []
+    commit, library, failed = find_commit(root), digest_library(root), []
     out.mkdir(parents=True, exist_ok=True)
     # the variables of the outer make, such as OPTIONS, are not for the checks
     variables = {name: value for name, value in os.environ.items() if name not in ("MAKEFLAGS", "OPTIONS")}
@@ -160,7 +169,7 @@ def run(checks, root, out):
         with log.open("w") as file:
             options = {"cwd": root, "env": environment, "stdout": file, "stderr": file}
             ok = subprocess.run(shlex.split(check.command), **options, check=False).returncode == 0
-        if find_commit(root)[0] != commit:
+        if find_commit(root) != commit:
             raise SystemExit(f"the commit changed during {name}")
         printed = log.read_text(errors="replace")
         if check.resumes:  # the totals of all attempts
@@ -214,8 +223,7 @@ def write_docs(out):
     # status 1 only says that some tables stay, which another checkout may have written
     if (build / "paper").exists() and subprocess.call(command, cwd=ROOT) > 1:
         raise SystemExit("the tables of figures could not be written")
-    library = subprocess.check_output(["git", "rev-parse", "HEAD:rapid"], cwd=ROOT, text=True).strip()
-    return list_open(CHECKS | FIGURES, results, library)
+    return list_open(CHECKS | FIGURES, results, digest_library(ROOT))
 
 
 def main():

@@ -29,9 +29,9 @@ TINY = {
 }
 
 
-def commit(root, file="rapid/a.py"):
+def commit(root, file, text=""):
     (root / file).parent.mkdir(parents=True, exist_ok=True)
-    (root / file).touch()
+    (root / file).write_text(text)
     run_command("git", "add", file, cwd=root)
     identity = ("-c", "user.name=a", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false")
     run_command("git", *identity, "commit", "--message=a", cwd=root)
@@ -40,7 +40,7 @@ def commit(root, file="rapid/a.py"):
 @pytest.fixture
 def root(tmp_path):
     run_command("git", "init", tmp_path / "tree")
-    commit(tmp_path / "tree")
+    commit(tmp_path / "tree", "rapid/__init__.py", '__version__ = "1.2.0.dev0"\n')
     return tmp_path / "tree"
 
 
@@ -61,6 +61,17 @@ def test_only_a_check_that_has_passed_with_this_library_is_skipped(root, tmp_pat
     run({"tests": TINY["tests"]}, root, out)
     assert (tmp_path / "runs").read_text() == "\n\n"
     assert format_section(TINY, read_results(root, out)).count("of commit") == 2
+
+
+@pytest.mark.parametrize(
+    ("text", "runs"),
+    [('__version__ = "1.2.0"\n', 1), ('__version__ = "1.3.0"\n', 2), ('__version__ = "1.2.0"\na = 1\n', 2)],
+)
+def test_a_release_keeps_the_results_of_its_development_version(root, tmp_path, text, runs):
+    run(TINY, root, tmp_path / "out")
+    commit(root, "rapid/__init__.py", text)
+    run(TINY, root, tmp_path / "out")
+    assert (tmp_path / "runs").read_text() == "\n" * runs
 
 
 def test_a_second_attempt_repeats_only_the_failed_tests_and_counts_all(root, tmp_path):
