@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ast
 import difflib
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from typing import NamedTuple
 
 
@@ -52,8 +52,8 @@ def changed_lines(before: str, after: str) -> tuple[str, str]:
     return was, now
 
 
-def make_variants(module: str, source: str, only: Collection[str] | None = None) -> Iterator[Variant]:
-    """Yield the mutants of all functions, or ``only`` of some."""
+def make_variants(module: str, source: str) -> Iterator[Variant]:
+    """Yield the mutants of all functions."""
     # only `make mutants` installs these
     import libcst
     from mutmut.mutation import file_mutation
@@ -70,7 +70,7 @@ def make_variants(module: str, source: str, only: Collection[str] | None = None)
                 continue
             name = (f"{top.name.value}." if is_class else "") + function.name.value
             before = write(function)
-            for mutation in by_function[function] if only is None or name in only else ():
+            for mutation in by_function[function]:
                 after = write(
                     file_mutation.deep_replace(function, mutation.original_node, mutation.mutated_node)
                 )

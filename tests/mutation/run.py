@@ -107,24 +107,24 @@ def score(results: Iterable[Result], known: Known, prefix: str) -> tuple[int, in
     return sum(result.killed for result in mine), sum(result.total for result in mine) - equivalent
 
 
-def run(scope: Scope, *, again: bool, since: str | None) -> Result:
+def run(scope: Scope, *, again: bool) -> Result:
     """Try the mutants of a module; ``again`` only the last survivors, if the source is the same."""
     source = (ROOT / scope.module).read_text()
     last = BUILD / f"{scope.module.replace('/', '.')}.pickle"
-    inputs, killed, variants = pickle.loads(last.read_bytes()) if again and last.exists() else (None, 0, [])
-    if inputs != (source, since):
-        only = changed_functions(read_earlier(since, scope.module), source) if since else None
-        killed, variants = 0, list(make_variants(scope.module, source, only))
+    tried, killed, variants = pickle.loads(last.read_bytes()) if again and last.exists() else (None, 0, [])
+    if tried != source:
+        killed, variants = 0, list(make_variants(scope.module, source))
     survivors = find_survivors(scope.module, variants, [*scope.options, *scope.tests]) if variants else []
     killed += len(variants) - len(survivors)
-    last.write_bytes(pickle.dumps(((source, since), killed, survivors)))
+    last.write_bytes(pickle.dumps((source, killed, survivors)))
     return Result(scope, killed, [variant.mutant for variant in survivors])
 
 
-def read_earlier(commit: str, module: str) -> str:
-    """Return the source of a module in a commit, which is empty if it did not exist."""
+def has_changed(module: str, commit: str) -> bool:
+    """Return whether a function of a module is new or has other code than in a commit."""
     git = partial(subprocess.check_output, cwd=ROOT, text=True)
-    return git(["git", "ls-tree", commit, module]) and git(["git", "show", f"{commit}:{module}"])
+    before = git(["git", "ls-tree", commit, module]) and git(["git", "show", f"{commit}:{module}"])
+    return bool(changed_functions(before, (ROOT / module).read_text()))
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -134,9 +134,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--again", action="store_true", help="try only the last survivors, after tests were added for them"
     )
-    parser.add_argument(
-        "--since", metavar="COMMIT", help="try only the functions that have changed, and list their survivors"
-    )
+    parser.add_argument("--since", metavar="COMMIT", help="try only the modules that have changed")
     options = parser.parse_args(arguments)
     table = tomllib.loads((HERE / "scopes.toml").read_text())
     known = read_known((HERE / "known.toml").read_text())
@@ -147,20 +145,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
     chosen = [scope for scope in scopes if not options.paths or scope.module.startswith(tuple(options.paths))]
     if not chosen:
         parser.error(f"nothing to mutate: {' '.join(options.paths)}; scopes.toml has no module there")
+    if options.since:
+        chosen = [scope for scope in chosen if has_changed(scope.module, options.since)]
     results: list[Result] = []
     BUILD.mkdir(parents=True, exist_ok=True)
     # pytest runs only once in a process
     with ProcessPoolExecutor(options.jobs, max_tasks_per_child=1) as pool:
-        for result in pool.map(partial(run, again=options.again, since=options.since), chosen):
+        for result in pool.map(partial(run, again=options.again), chosen):
             results.append(result)
             module, (killed, total) = result.scope.module, score([result], known, "")
             if result.total:
                 print(f"{module}: {killed} of {total} killed, {result.total - total} equivalent", flush=True)
-    if options.since:  # scopes.toml counts the survivors of whole modules
-        survivors = {mutant for result in results for mutant in result.survivors} - known.equivalent
-        print(*(f"survives: {mutant}" for mutant in sorted(survivors)), sep="\n")
-        killed, total = score(results, known, "")
-        return 100 * killed < min(table["scores"].values()) * total
     # the score of a folder is known only when all of its modules were tried
     partly = {scope.folder for scope in scopes if scope not in chosen}
     least = {folder: percent for folder, percent in table["scores"].items() if folder not in partly}

@@ -30,6 +30,8 @@ _TOTALS = (
     (r"^=* ?(?:\d+ \w+, )*?(\d+) passed\b", "{:,} tests pass."),
     (r"^=* ?(?:\d+ \w+, )*?(\d+) skipped\b", "{:,} are skipped."),
     (r"^(?:0 of )?(\d+) (?:worlds failed|seeds, all invariants held)", "{:,} worlds pass."),
+    (r"^rapid/\S+\.py: \d+ of (\d+) killed", "Of {:,} mutants,"),
+    (r"^rapid/\S+\.py: (\d+) of \d+ killed", "the tests catch {:,}."),
 )
 
 
@@ -68,7 +70,7 @@ CHECKS = {
         "[random worlds](#random-worlds) of the protocol", "make worlds-protocol WORLDS=5000", 40
     ),
     "mutants": Check(
-        "mutants of the core's functions that have changed since the last release",
+        "mutants of the core's modules that have changed since the last release",
         f'make mutants MUTANTS="--since {list(COMMITS.values())[-1]}"',
         30,
     ),
@@ -91,7 +93,7 @@ CHECKS = {
 }
 OMITTED = (
     "the tests marked `bulk`",
-    "the mutants of unchanged functions",
+    "the mutants of unchanged modules",
     "the whole suites of older releases",
     "`make many-hosts`",
 )

@@ -19,6 +19,7 @@ from .long_checks import (
     record_results,
     replace_section,
     run,
+    summarize,
 )
 
 TINY = {
@@ -113,6 +114,11 @@ def test_the_page_names_the_checks_that_have_not_run(root, tmp_path):
     section = format_section(TINY, read_results(root, tmp_path / "out"))
     assert f"have not run:** `{TINY['worlds'].command}`." in section
     assert "1,204 tests pass" in section
+
+
+def test_the_mutants_of_all_modules_add_up():
+    log = "rapid/a.py: 9 of 10 killed, 2 equivalent\nrapid/b/c.py: 990 of 995 killed, 0 equivalent\n"
+    assert summarize(log + "rapid/b: 990 of 995 killed, 99.5 %") == "Of 1,005 mutants, the tests catch 999."
 
 
 def test_a_changed_tree_is_refused(root, tmp_path):
