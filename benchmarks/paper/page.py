@@ -1,4 +1,4 @@
-"""The tables of docs/performance.md and of the README, by the names of their markers."""
+"""The tables of the report, by the names that mark them in docs/performance.md and the README."""
 
 from __future__ import annotations
 

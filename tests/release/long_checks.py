@@ -104,8 +104,8 @@ FIGURES = {
     "faults": _paper("faulty links", "faults,noise", 32),
     "large": _paper("1,000 and 2,000 members", "slowed", 25, " --peers none"),
     "busy": _paper("a busy application", "busy,throughput", 60),
-    "work": _paper("exclusive work and calls", "exclusive,directory,calls,hand-off,locks", 16),
-    "uses": _paper("applications", "publish,placement,discovery,datastore,torchrun", 39),
+    "work": _paper("exclusive work and calls", "exclusive,calls,locks", 11),
+    "uses": _paper("applications", "publish,discovery,datastore,torchrun", 34),
 }
 """The measurements of docs/performance.md. Each gives whole tables."""
 
