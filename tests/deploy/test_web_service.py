@@ -1,6 +1,6 @@
 """The web service of deployment.yaml under HTTP load and real controllers; run by `make kubernetes`.
 
-The scenarios share one installation. With ``--capture=no`` they print the figures of docs/containers.md.
+The scenarios share one installation. With ``--capture=no`` they print the time of each recovery.
 """
 
 import json
