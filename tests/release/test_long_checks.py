@@ -100,7 +100,7 @@ def test_another_checkout_continues_from_the_recorded_results(root, tmp_path):
     commit(root, "tests/release/a.py")
     assert run(TINY, root, tmp_path / "out") == ["worlds"]
     record_results(root, tmp_path / "out")
-    commit(root, RECORD)
+    commit(root, RECORD, (root / RECORD).read_text())
     run_command("git", "clone", root, clone := tmp_path / "clone")
     (tmp_path / "mended").touch()
     assert (run(TINY, clone, tmp_path / "other"), (tmp_path / "runs").read_text()) == ([], "\n")
