@@ -168,9 +168,10 @@ def test_the_log_for_people_has_one_printable_line_for_each_event(capsys: pytest
 
 @pytest.mark.linux
 def test_a_policy_that_somebody_chose_stays() -> None:
+    # on a loaded machine this policy gets hardly any CPU time: too little for imports or an orderly exit
     script = (
-        "import os; os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0)); "
-        "from rapid.cli import agent; agent._use_batch_scheduling(); print(os.sched_getscheduler(0))"
+        "import os; from rapid.cli import agent; os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0)); "
+        "agent._use_batch_scheduling(); print(os.sched_getscheduler(0), flush=True); os._exit(0)"
     )
     said = run_python("-c", script).stdout
     assert int(said) == os.SCHED_IDLE
