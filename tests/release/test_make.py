@@ -43,16 +43,20 @@ def test_only_a_failure_of_this_library_fails_the_smoke_test(tmp_path, failing, 
 @pytest.mark.parametrize(
     "failing", ["nothing", "lint", "demo", "types", "test", "test-rest", "check-package"]
 )
-def test_ci_fails_when_a_step_fails_in_the_foreground_or_the_background(tmp_path, failing):
+@pytest.mark.parametrize("choice", [{}, {"IN_TURN": "1"}], ids=["overlapping", "in turn"])
+def test_ci_fails_when_a_step_fails_in_the_foreground_or_the_background(tmp_path, failing, choice):
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
     write_program(tmp_path / ".ci/as-user", '"$@"')
     write_program(tmp_path / "make", f'echo "output of $1"; [ "$1" != {failing} ]')
     variables = {"PATH": f"{tmp_path}:/usr/bin:/bin", "HOME": str(tmp_path), "PYTHON": sys.executable}
     done = subprocess.run(
-        tmp_path / ".ci/run", env=variables, capture_output=True, text=True, timeout=100, check=False
+        tmp_path / ".ci/run", env=variables | choice, capture_output=True, text=True, timeout=100, check=False
     )
     fails = failing != "nothing"
     assert (done.returncode, f"output of {failing}\n" in done.stdout) == (fails, fails)
+    if choice and not fails:
+        assert done.stdout.count("output of hosts") == 1
+        assert done.stdout.index("output of hosts") < done.stdout.index("output of test-rest")
 
 
 def test_a_newcomer_gets_a_copy_of_the_checkout_and_only_the_variables_of_the_index(tmp_path):
