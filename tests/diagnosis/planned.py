@@ -1,8 +1,12 @@
-"""Lifecycles with planned steps only. At no moment may there be a finding, or a printed line."""
+"""Lifecycles with planned steps only. At no moment may there be a finding, or a printed line.
+
+docs/status.md has one exception: the slow join of a process that starts while its whole cluster is leaving.
+"""
 
 import asyncio
 import tempfile
 from dataclasses import replace
+from math import inf
 from pathlib import Path
 from random import Random
 
@@ -23,15 +27,20 @@ PAUSE = 3.0
 
 
 async def deploy(network, watch):
-    """A Deployment of tests/lifecycles, with or without a witness."""
+    """A Deployment of tests/lifecycles, with or without a witness. Returns whether the exception applies."""
     random = network.random
     service = Deployment(network, witness=random.random() < 0.5, handles_sigterm=random.random() < 0.5)
     watch(lambda: [pod.address for pod in service.pods if pod.is_running])
     service.scale(random.randint(2, 4))
     await service.settle()
     choices = {events.roll_out: 4, events.drain: 3, events.recreate: 2, events.autoscale: 1}
+    old, before = list(service.pods), service.pods[0].cluster.view.cluster_id
     await random.choices(list(choices), list(choices.values()))[0](service)
+    await service.wait(lambda: any(pod.is_running for pod in service.pods), 10, "no pod has started")
+    has_joined = any(pod.joined_at < inf for pod in service.pods)
+    overlaps = not has_joined and any(pod.cluster.status.state != "closed" for pod in old)
     await service.settle()
+    return overlaps and service.pods[0].cluster.view.cluster_id != before
 
 
 async def change(network, watch):
@@ -83,10 +92,14 @@ def run_seed(seed, network=None):
                 if running := list_running():
                     await verdict.add(operator, moments.choice(running), judge)
 
-        await story(network, lambda running: tasks.append(asyncio.create_task(monitor(running))))
+        may_wait = await story(network, lambda running: tasks.append(asyncio.create_task(monitor(running))))
         ended.set()
         await tasks[0]
         verdict.printed = list(lines)
+        if may_wait:
+            verdict.kind += " beside a cluster that ends"
+            verdict.mistakes = [one for one in verdict.mistakes if not one.startswith("not_a_member:")]
+            verdict.printed = [line for line in lines if line[0] != "joining takes long"]
 
     def judge(answers, findings):
         # while all replicas are recreated, nobody answers, and the command rightly says so

@@ -13,6 +13,11 @@ def test_planned_steps_give_no_finding(seed):
     assert (verdict.mistakes, verdict.printed, verdict.runs > 0) == ([], [], True)
 
 
+def test_only_slow_joins_are_reported_if_all_replicas_are_replaced_at_once():
+    verdict = planned.run_seed(57)
+    assert (verdict.kind, verdict.mistakes, verdict.printed) == ("deploy beside a cluster that ends", [], [])
+
+
 @pytest.mark.verify
 @pytest.mark.parametrize("kind", faulty.KINDS)
 def test_a_lasting_fault_is_named(kind):
