@@ -42,3 +42,12 @@ def test_each_probe_is_repeated_once_until_its_subject_is_faulty():
     bench.until_verdict(bench.one)
     await_probe(bench)
     assert break_stream(bench, bench.one) == 0
+
+
+def test_the_very_first_probe_is_repeated_too():
+    bench = Bench()
+    for subject in bench.subjects.values():
+        subject.silent_from = 0.0
+    bench.until(lambda: bench.probes)
+    first = next(endpoint for endpoint, edge in bench.monitor.edges.items() if edge.sequence == 1)
+    assert len(bench.monitor.on_broken(first, bench.now)) == 1

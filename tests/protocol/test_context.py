@@ -17,10 +17,11 @@ from rapid.protocol.known_peers import KnownPeers
 from rapid.protocol.messages import Probe, Restarted
 from rapid.protocol.outbox import Outbox
 from rapid.protocol.outputs import HealthCheckRequest, Notify, Rejected, Reply, Send
+from rapid.protocol.recovery.ranking import ClusterSummary
 from tests.protocol.builders import new_context
 from tests.protocol.harness import at
 from tests.protocol.process import LAN, removal, state_of
-from tests.protocol.situations import HERE, OTHER
+from tests.protocol.situations import ELSEWHERE, HERE, OTHER, member
 
 FIVE = state_of(5).configuration
 
@@ -160,3 +161,26 @@ def test_an_upgraded_process_states_its_level_since_it_keeps_its_node_id() -> No
     assert context.wanted.metadata == {"zone": "a", LEVEL_KEY: str(PROTOCOL_LEVEL)}
     context.update({"zone": "b"}, None)
     assert context.wanted.metadata == {"zone": "b", LEVEL_KEY: str(PROTOCOL_LEVEL)}
+
+
+def test_an_application_names_the_former_cluster_and_suits_any_process_at_the_address():
+    context = context_of(FIVE)
+    context.apply_to(at(3), context.preferred)
+    application = Probe(at(0), ANY_NODE, 0, HERE, 7, 0, applicant=context.preferred)
+    assert context.outbox.drain() == [Send(at(3), application)]
+
+
+@pytest.mark.parametrize(("quorum_lost", "recent"), [(True, False), (False, True)])
+def test_a_member_ranks_its_cluster_as_others_see_it(quorum_lost, recent):
+    context = member(size=5).node._context
+    context.quorum_lost = quorum_lost
+    context.embargo.reset(0.0, recent=recent)
+    assert context.summary() == ClusterSummary(HERE, 5, 0, quorum_lost, recent)
+
+
+def test_only_another_cluster_makes_this_one_the_former():
+    context = context_of(FIVE)
+    context.install(FIVE.apply(removal(FIVE, 4)))
+    assert context.former_cluster is None
+    context.install(Configuration.of(ELSEWHERE, 1, FIVE.members, LAN.k))
+    assert context.former_cluster == HERE

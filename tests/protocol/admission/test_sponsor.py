@@ -144,3 +144,13 @@ def test_each_message_fits_into_a_frame(count, size, groups):
     messages = Seed().sponsor.messages(joiners, verified=True)
     assert [len(message.members) for message in messages] == groups
     assert [member for message in messages for member in message.members] == joiners
+
+
+def test_a_sponsor_cannot_verify_itself():
+    seed = Seed(WARDS + 1)
+    seed.report(WARDS, [joiner(WARDS)])
+    assert seed.sponsor.verified == seed.sponsor.unannounced == []
+    seed.sponsor.wake(1.05)
+    assert seed.probed() == [WARDS]
+    seed.answer(WARDS)
+    assert seed.sponsor.verified == [joiner(WARDS)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -18,6 +19,7 @@ from rapid.protocol.epoch.audience import (
     announced,
     asked,
     gossip_neighbours,
+    handing_over,
     longest_pause,
     notified,
     rotated,
@@ -179,3 +181,12 @@ def test_the_only_member_asks_nobody() -> None:
 def test_the_longest_pause_gives_each_voter_one_message_per_interval(size, voters, seconds) -> None:
     settings = Settings.lan(probe_interval=2.0, quorum_timeout=12.0)
     assert longest_pause(members(size, voters), settings) == seconds
+
+
+def test_the_last_voters_and_their_heir_tell_each_other_of_the_decision():
+    view = members(4, 2)
+    leaves = [removal(view, number, left=True) for number in (0, 1)]
+    heir = [replace(view.member(at(2)), votes=True)]
+    told = [sorted(handing_over(view, Cut.of(leaves, updated=heir), at(me))) for me in range(4)]
+    assert told == [[at(2)], [at(2)], [at(0), at(1)], []]
+    assert not handing_over(view, Cut.of(leaves[:1], updated=heir), at(0)), "a voter stays"

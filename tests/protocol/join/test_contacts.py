@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from math import inf
 
 import pytest
@@ -269,3 +270,47 @@ def test_a_cluster_without_a_quorum_for_good_stays_so_when_its_members_end() -> 
     mine.record_ended((ME.node_id,))
     mine.lives(HERE, 1.0)
     assert mine.cluster_until == -inf
+
+
+@pytest.mark.parametrize(
+    ("own", "others", "hosts"),
+    [
+        ("127.0.0.1", ["127.0.0.2", "fd00::1", "fd00::2"], 2),
+        ("fd00::1", ["fd00::2", "fd00::3", "127.0.0.2"], 3),
+        ("a", ["b", "127.0.0.3", "fd00::3", "fd00::4"], 4),
+    ],
+)
+def test_a_host_with_addresses_of_both_families_is_one_seed(own, others, hosts):
+    mine = Contacts(Endpoint(own, 1), LAN, NO_TRUSTED_CLUSTERS)
+    mine.on_discovered([Endpoint(host, 1) for host in (own, *others)])
+    assert mine.seed_count == hosts
+
+
+@pytest.mark.parametrize(
+    "clear",
+    [
+        Contacts.is_me,
+        lambda mine, seed: mine.on_seed_answered(seed, reply(JoinStatus.NOT_A_MEMBER, None, seed)),
+    ],
+    ids=["it is this process", "it has another address now"],
+)
+def test_a_twin_is_named_until_its_own_address_is_cleared(clear):
+    mine = contacts(1, 2)
+    mine.on_seed_answered(at(1), reply(JoinStatus.NOT_A_MEMBER, None, at(0)))
+    clear(mine, at(2))
+    assert f"this one and the one at {at(1)}" in mine.problems(ME)
+    clear(mine, at(1))
+    assert mine.problems(ME) == ""
+
+
+def test_all_obstacles_are_named_together_with_their_remedies():
+    mine = contacts(0, 1, 2)
+    mine.on_seed_answered(at(1), reply(JoinStatus.NOT_A_MEMBER, None, at(0)))
+    assert not mine.on_probed(at(7), ELSEWHERE, is_wanted=False, as_seed=False)
+    mine.on_answered(replace(reply(JoinStatus.NOT_A_MEMBER, None, at(2)), remembers=True), 1.0)
+    _, twin, prober, state_file, vote = mine.problems(replace(ME, votes=False)).split("; ")
+    assert "give each an `advertise` address" in twin
+    assert prober.startswith(f"{at(7)} probes")
+    assert state_file.startswith(f"{at(2)} has a cluster in its state file")
+    assert state_file.endswith("force a new cluster there")
+    assert "does not vote" in vote

@@ -302,3 +302,10 @@ def test_after_a_suspension_it_moves_even_if_the_first_member_that_it_hears_is_n
     assert (len(process.events(OtherClusterFound)), process.node.joining_id) == (1, None)
     process.hears(ack(5), 3 * SETTLED + 0.05)
     assert process.node.joining_id is not None
+
+
+def test_each_other_cluster_is_counted_once():
+    process = member()
+    for cluster_id in (ELSEWHERE, FORMER, ELSEWHERE):
+        process.hears(ack(5, cluster_id=cluster_id))
+    assert process.node.stats["other_clusters_found"] == len(process.events(OtherClusterFound)) == 2
