@@ -9,6 +9,8 @@ PERIOD = 0.7
 LATE_RUNS = 5
 """How often a scheduler fires after the next owner has begun. It then stops, to save time."""
 POLL = 0.25
+CLEANUP_TIMEOUT = 10.0
+"""The limit for a helper that hangs in its clean-up. The default of five minutes would outlast the world."""
 
 
 class Scheduler:
@@ -63,7 +65,7 @@ class Helper:
             finally:
                 self._oracle.counts["swallowed cancellations"] += 1
                 if self._hangs:
-                    await self._expect_release(max(10, self._lease))
+                    await self._expect_release(CLEANUP_TIMEOUT)
         await self._expect_release(self._lease / 10)
 
     async def _expect_release(self, seconds):

@@ -11,7 +11,7 @@ from itertools import repeat
 import rapid
 from tests.worlds.bodies import sleeps, swallows
 from tests.worlds.bystanders import Bystander
-from tests.worlds.crossed.strays import Helper, Scheduler
+from tests.worlds.crossed.strays import CLEANUP_TIMEOUT, Helper, Scheduler
 
 BLOCKS = ("messages", "locks", "shards", "singleton", "schedule")
 SHARDS = 4
@@ -211,8 +211,12 @@ class Worker:
         if (locks := self.blocks.get("locks")) is None:
             return False
         name, patience = name or self.random.choice("ab"), patience or self.random.choice([0, 1, 3])
+        hangs = self.random.random() < 0.01
+        limit = CLEANUP_TIMEOUT if hangs else None
         with suppress(rapid.LeaseLost, rapid.WaitTimeout, rapid.StateError), ExitStack() as afterwards:
-            async with locks.hold(name, timeout=patience, cancel_tasks=name == "b") as held:
+            async with locks.hold(
+                name, timeout=patience, cancel_tasks=name == "b", cleanup_timeout=limit
+            ) as held:
                 if present_block.get() != self.world.plan.cancels:
                     loop = asyncio.get_running_loop()
                     afterwards.callback(loop.call_soon, self.bystander.request, copy_context())
@@ -221,16 +225,16 @@ class Worker:
                 turn, _ = self.oracle.begin(f"lock {name}", self, held.token)
                 with ExitStack() as at_end:
                     if name in ("a", "b"):
-                        self._start_strays(turn, held, at_end, afterwards)
+                        self._start_strays(turn, held, at_end, afterwards, hangs=hangs)
                     await self._work_under_lock(name, turn)
             return True
         return False
 
-    def _start_strays(self, turn, held, at_end, afterwards):
+    def _start_strays(self, turn, held, at_end, afterwards, *, hangs):
         scheduler = Scheduler(self.oracle, turn, cancel_tasks=held.name == "b")
         at_end.callback(lambda: held.stop.is_set() or scheduler.stop())  # a loss leaves it running
-        if self.world.is_busy and (chance := self.random.random()) < 0.2:
-            helper = Helper(self.oracle, self.world.plan.lease, hangs=chance < 0.01)
+        if self.world.is_busy and (hangs or self.random.random() < 0.2):
+            helper = Helper(self.oracle, self.world.plan.lease, hangs=hangs)
             at_end.callback(helper.task.cancel)
             afterwards.callback(setattr, helper, "is_released", True)
 
