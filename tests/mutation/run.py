@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from tests.compat.releases import COMMITS
 from tests.mutation.mutants import Mutant, changed_functions, make_variants
 from tests.mutation.trial import find_survivors
 
@@ -134,7 +135,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--again", action="store_true", help="try only the last survivors, after tests were added for them"
     )
-    parser.add_argument("--since", metavar="COMMIT", help="try only the modules that have changed")
+    parser.add_argument("--since", help="try only the modules that have changed since a release or commit")
     options = parser.parse_args(arguments)
     table = tomllib.loads((HERE / "scopes.toml").read_text())
     known = read_known((HERE / "known.toml").read_text())
@@ -146,7 +147,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if not chosen:
         parser.error(f"nothing to mutate: {' '.join(options.paths)}; scopes.toml has no module there")
     if options.since:
-        chosen = [scope for scope in chosen if has_changed(scope.module, options.since)]
+        commit = COMMITS.get(options.since, options.since)
+        chosen = [scope for scope in chosen if has_changed(scope.module, commit)]
     results: list[Result] = []
     BUILD.mkdir(parents=True, exist_ok=True)
     # pytest runs only once in a process

@@ -71,7 +71,7 @@ CHECKS = {
     ),
     "mutants": Check(
         "mutants of the core's modules that have changed since the last release",
-        f'make mutants MUTANTS="--again --since {list(COMMITS.values())[-1]}"',
+        f'make mutants MUTANTS="--again --since {list(COMMITS)[-1]}"',
         30,
     ),
     "windows": Check("the portable tests and the README's programs under Wine", "make windows", 10),

@@ -1,4 +1,4 @@
-"""What one member concludes from probes, their answers and the reports of others, and whom it probes then."""
+"""One member's reactions to probes, to their answers and to the reports of others."""
 
 from dataclasses import replace
 
