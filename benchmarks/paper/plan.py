@@ -285,7 +285,9 @@ def _directory(setup: Setup, number: int) -> Batches:
 
 def _busy(setup: Setup, number: int) -> Batches:
     seconds = 1 if setup.scale.is_small else 120
-    for busy, loads in (1, "loop uvloop blocking threads fastapi json"), (3, "loop threads json"):
+    # Long calls in all processes delay the voters' grants. Short steps in all would only add competition
+    # for the cores, which hides a starved thread.
+    for busy, loads in (1, "loop uvloop blocking threads fastapi json"), (3, "json"):
         options = f"--systems=rapid --{seconds=} --{busy=} --loads {loads}"
         duration = (seconds + 8) * len(loads.split())
         yield [Step(f"busy-{busy}-{number}", _python("benchmarks.busy", options), duration)], 1

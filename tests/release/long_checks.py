@@ -101,11 +101,11 @@ FIGURES = {
     "availability": Check("faults in virtual time", "make availability-tables", 2),
     "simulated": _paper("the paper's studies", "studies", 5),
     "peers": _paper("a plain program and other systems", "plain,peers,cold", 26),
-    "faults": _paper("faulty links", "faults,noise", 32),
+    "faults": _paper("faulty links", "faults", 22),
     "large": _paper("1,000 and 2,000 members", "slowed", 25, " --peers none"),
-    "busy": _paper("a busy application", "busy,throughput", 60),
+    "busy": _paper("a busy application", "busy,throughput", 48),
     "work": _paper("exclusive work and calls", "exclusive,calls,locks", 11),
-    "uses": _paper("applications", "publish,discovery,datastore,torchrun", 34),
+    "uses": _paper("applications", "publish,discovery,datastore", 15),
 }
 """The measurements of docs/performance.md. Each gives whole tables."""
 
