@@ -19,6 +19,11 @@ from markdown_it import MarkdownIt
 
 ROOT = Path(__file__).parents[2]
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
+READMES = [
+    ROOT / "benchmarks/README.md",
+    ROOT / "tests/README.md",
+    *sorted(ROOT.glob("examples/*/README.md")),
+]
 SHELL = ("sh", "bash", "shell", "console")
 """Languages of blocks that are for a shell. One without a language is when it begins so:"""
 BEGINNINGS = ("$ ", "rapid ", "make ", "pip ", "python ")

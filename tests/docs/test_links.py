@@ -12,9 +12,9 @@ import pytest
 from markdown_it import MarkdownIt
 from markdown_it.token import Token
 
-from .blocks import PAGES, ROOT
+from .blocks import PAGES, READMES, ROOT
 
-LINKING = [*PAGES, *ROOT.glob("benchmarks/README.md"), *ROOT.glob("examples/*/README.md")]
+LINKING = [*PAGES, *READMES]
 
 
 @cache

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from .blocks import PAGES, ROOT
+from .blocks import PAGES, READMES, ROOT
 
 NAMED = re.compile(r"`((?:rapid|tests|benchmarks|examples|docs|deploy)/[\w./-]*)(?:::(\w+))?`")
 
@@ -24,7 +24,7 @@ def missing(text: str) -> list[str]:
     return found
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+@pytest.mark.parametrize("page", [*PAGES, *READMES], ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_modules_and_tests_that_a_page_names_exist(page: Path) -> None:
     assert missing(page.read_text(encoding="utf-8")) == []
 
