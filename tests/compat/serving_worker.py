@@ -18,7 +18,8 @@ from counting_worker import record, run
 
 BLOCKS = 6
 """Each block of locks is served by one member. With so many, both versions serve some."""
-ROOMS = 10
+ROOMS = (*range(9), 17)
+"""Their names hash to all six shards, so every member owns a room."""
 PAUSE = 0.2
 """Seconds between two steps of each loop."""
 LARGE = 300_000
@@ -110,7 +111,7 @@ async def use_websockets(cluster, ending):
     sharded = ShardMiddleware(app, key="/rooms/{room}", shards=6, even=True, redirect=False)
     lifespan = Connection(sharded, {"type": "lifespan", "state": (state := {})})
     assert (await lifespan.exchange({"type": "lifespan.startup"}))["type"].endswith("complete")
-    await asyncio.gather(*(visit(sharded, state, room, ending) for room in range(ROOMS)))
+    await asyncio.gather(*(visit(sharded, state, room, ending) for room in ROOMS))
     assert (await lifespan.exchange({"type": "lifespan.shutdown"}))["type"].endswith("complete")
     await lifespan.task
 
