@@ -173,20 +173,24 @@ async def switch(network, ledger, before, after, items):
                 await network.stop(member)
 
 
-def switch_option(kind):
+def switch_option(kind, seed):
     ledger = Ledger()
     if kind == "singleton":
-        # the default leader of this name is not the oldest
         apps = [ledger.singleton(exclusive=True, name="b", oldest=oldest) for oldest in (True, False)]
     else:
         apps = [ledger.shards(ring) for ring in (View.ring, by_name)]
-    VirtualNetwork().run(lambda network: switch(network, ledger, *apps, 1 if kind == "singleton" else 16))
+    items = 1 if kind == "singleton" else 16
+    VirtualNetwork(seed=seed).run(lambda network: switch(network, ledger, *apps, items))
     return ledger.overlaps
+
+
+# a singleton can overlap only if the seed's node ids give the two rules different leaders
+SEEDS = {"singleton": range(4), "shards": [0]}
 
 
 @pytest.mark.parametrize("kind", ["singleton", "shards"])
 def test_members_that_differ_in_the_option_never_share_an_item(kind):
-    assert switch_option(kind) == []
+    assert not any(switch_option(kind, seed) for seed in SEEDS[kind])
 
 
 @pytest.mark.verify
@@ -194,7 +198,7 @@ def test_members_that_differ_in_the_option_never_share_an_item(kind):
 def test_without_the_rule_in_the_offer_they_would(kind, monkeypatch):
     forgotten = property(lambda self: "", lambda self, rule: None)
     monkeypatch.setattr(assignment.Assignment, "rule", forgotten, raising=False)
-    assert switch_option(kind)
+    assert any(switch_option(kind, seed) for seed in SEEDS[kind])
 
 
 @virtual
