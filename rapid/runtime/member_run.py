@@ -250,6 +250,11 @@ class MemberRun:
         """Seconds that :meth:`depart` may take."""
         return self._plan_departure().limit
 
+    @property
+    def usual_departure_timeout(self) -> float:
+        """Seconds that :meth:`depart` may take unless the others need this member's vote."""
+        return self._plan_departure().timeout
+
     def depart(self) -> Future[None]:
         """As :meth:`retire`, for a program that is halted: the request waits until its lease has ended."""
         self.lease.runs_out = True

@@ -54,6 +54,8 @@ class Leaver(Protocol):
 
     @property
     def departure_timeout(self) -> float: ...
+    @property
+    def usual_departure_timeout(self) -> float: ...
     def depart(self) -> Future[None]: ...
     def stop(self) -> Future[None]: ...
     def call(self, function: Callable[[], object]) -> None: ...
@@ -242,11 +244,16 @@ def _halt(number: int, frame: FrameType | None) -> None:
     _end()
 
 
-def _end_at_second_signal(reader: int) -> NoReturn:
-    counts_from = monotonic() + DUPLICATE_WINDOW
+def _end_at_second_signal(reader: int, timeout: float) -> NoReturn:
+    """Deny the members any stay beyond their usual ``timeout``.
+
+    An ordinary leave goes on, because stop scripts repeat the signal until the process has ended.
+    """
+    began = monotonic()
     # the handler in C writes a traceback; the one in Python may write its mark long after the signal
-    while not system.read(reader, 4096).strip(b"!") or monotonic() < counts_from:
+    while not system.read(reader, 4096).strip(b"!") or monotonic() < began + DUPLICATE_WINDOW:
         pass
+    sleep(max(0.0, began + timeout - monotonic()))
     for member in _members.copy():
         member.stop()
     sleep(PING_TIMEOUT)  # mostly the process ends sooner, after the members have logged why
@@ -259,11 +266,12 @@ def _leave_and_end(reader: int) -> NoReturn:
     try:
         members = list(_members.copy())
         timeout = max((member.departure_timeout for member in members), default=0.0)
+        usual = max((member.usual_departure_timeout for member in members), default=0.0)
         # the process must end even if this thread gets stuck
         start_timer(timeout + MARGIN, lambda: os._exit(STATUS))
         ends = [member.depart() for member in members]
         with suppress(RuntimeError):
-            start_thread(lambda: _end_at_second_signal(reader), "rapid second signal")
+            start_thread(lambda: _end_at_second_signal(reader, usual), "rapid second signal")
         wait_for_all(ends, timeout + PING_TIMEOUT)
         flush()
     finally:

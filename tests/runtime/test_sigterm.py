@@ -39,9 +39,15 @@ def terminate_and_go_on():
         print("went on", flush=True)
 
 
-async def with_work():
+def terminate_again_and_again():
+    while True:
+        terminate()
+        time.sleep(0.1)
+
+
+async def with_work(end):
     async def job(token):
-        terminate_and_go_on()
+        end()
 
     async with rapid.Cluster("127.0.0.1:0", **OPTIONS, metadata={"role": "a"}) as cluster:
         async with rapid.singleton(cluster, job, role="a", exclusive=True):
@@ -146,7 +152,10 @@ match HOW:
         with member():
             terminate_and_go_on()
     case "exclusive work":
-        asyncio.run(with_work())
+        asyncio.run(with_work(terminate_and_go_on))
+    case "repeated signals":
+        OPTIONS["settings"] = rapid.Settings.local(exit_timeout=20, lease=3)
+        asyncio.run(with_work(threading.Thread(target=terminate_again_and_again).start))
     case "around uvicorn":
         asyncio.run(around_uvicorn())
     case "started on a thread":
@@ -260,6 +269,14 @@ def test_a_member_with_exclusive_work_leaves():
         changes = cluster.changes(30)
         done = run(cluster, "exclusive work")
         assert (done.returncode, done.stdout) == (-signal.SIGTERM, "")
+        assert removal(changes).left
+
+
+def test_further_signals_do_not_cut_the_wait_for_the_lease_short():
+    with blocking.Cluster("127.0.0.1:0", settings=Settings.local(lease=3)) as cluster:
+        changes = cluster.changes(60)
+        assert run(cluster, "repeated signals").returncode == -signal.SIGTERM
+        assert cluster.view.size == 1
         assert removal(changes).left
 
 
