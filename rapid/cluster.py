@@ -505,8 +505,8 @@ class Cluster(Lifetime):
 
         The functions may be plain or async. They run one at a time, on the event loop that
         :meth:`subscribe` would use. An exception is logged and counted as ``callbacks_failed``; that call is
-        not repeated, and the others follow. A returned coroutine is awaited, a task is not, and any other
-        awaitable, such as a future, for up to 3 s.
+        not repeated, and the others follow. A returned coroutine is awaited, and any other awaitable, such
+        as a future, for up to 3 s. A task is not, nor is an async context manager, such as a connection.
 
         Closing this member ends the calls, and removes nobody. It waits a second for a running call.
 

@@ -7,10 +7,10 @@ import inspect
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar, copy_context
 from logging import WARNING
-from typing import Any
+from typing import Any, TypeGuard
 
 from rapid.callables import refuse_coroutine
 from rapid.concurrency.calling import Worker, attempt
@@ -180,7 +180,7 @@ class Subscription:
             result, error = await attempt(callback, argument, is_awaited=is_awaited)
             if warning is not None:
                 warning.cancel()
-            elif result is not None and inspect.isawaitable(result) and not _is_task(result):
+            elif result is not None and _is_operation(result):
                 _, error = await attempt(self._wait_briefly, callback, result)
             self._running = None
         if self._is_draining and task.cancelling() and isinstance(error, asyncio.CancelledError):
@@ -232,8 +232,14 @@ def _admit(watches: WatchCalls | None, callback: object) -> AbstractContextManag
     return nullcontext(True) if watches is None else watches.admit(callback)
 
 
-def _is_task(future: object) -> bool:
-    return asyncio.isfuture(future) and hasattr(future, "get_coro")  # a task factory may use another class
+def _is_operation(result: object) -> TypeGuard[Awaitable[Any]]:
+    """Return whether a result is work to wait for, and not something that the application keeps.
+
+    Awaiting a connection or a pool would open it. These are async context managers too.
+    """
+    if asyncio.isfuture(result):
+        return not hasattr(result, "get_coro")  # a task, for which a task factory may use another class
+    return inspect.isawaitable(result) and not isinstance(result, AbstractAsyncContextManager)
 
 
 def _report_slow_call(callback: object, seconds: float, remedy: str) -> None:

@@ -68,6 +68,20 @@ async def test_a_future_may_last_until_the_removal_of_its_member(network, kind):
     assert not member.stats["callbacks_failed"]
 
 
+@virtual
+async def test_a_call_may_return_the_connection_that_it_stores_or_drops(network):
+    aiosqlite = pytest.importorskip("aiosqlite")  # awaiting one of its connections starts a thread
+    (member, other, _), pool = await network.start(3), {}
+    member.watch(
+        joined=lambda peer: pool.setdefault(peer.endpoint, aiosqlite.connect(":memory:")),
+        removed=lambda peer: pool.pop(peer.endpoint),
+    )
+    await other.leave()
+    await asyncio.sleep(1)
+    assert set(pool) == set(member.view.endpoints)
+    assert not member.stats["callbacks_failed"]
+
+
 @pytest.mark.parametrize("leaves", [False, True])
 @virtual
 async def test_a_call_finishes_its_work_after_the_close(network, leaves):
