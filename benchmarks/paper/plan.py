@@ -396,11 +396,13 @@ def _studies(setup: Setup, number: int) -> Batches:
     for name, options, seconds in (
         ("conflicts", f"--nodes={size} --l=4 --repetitions={count} --jobs={setup.jobs}", 120),
         ("spectrum", f"--nodes={sizes} --clusters={count}", 10),
-        ("costs", f"--nodes={sizes}", 20),
         ("growth", f"--nodes={sizes}" * small, 120),
     ):
         command = _python("benchmarks.paper.studies", f"{name} {options}") + (plot,) * (name == "conflicts")
         yield [Step(name, command, seconds)], 1
+    for seed in (1, 2, 3):  # the first two studies repeat their cases themselves
+        command = _python("benchmarks.paper.studies", f"costs --nodes={sizes} --{seed=}")
+        yield [Step(f"costs-{seed}", command, 20)], 1
 
 
 @dataclass(frozen=True, slots=True)
