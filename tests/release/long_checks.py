@@ -58,6 +58,12 @@ def _compat(what, options, minutes):
     return Check(what, f'make compat OPTIONS="{options}"', minutes)
 
 
+def _rolling(what, releases, minutes):
+    return _compat(
+        f"rolling upgrades from {what}", f"--only rolling --releases {' '.join(releases)}", minutes
+    )
+
+
 CHECKS = {
     "members": _worlds("[worlds of real members](#worlds-of-real-members)", "members", 6),
     "crossed": _worlds("[all features at once](#crossed-worlds) under random faults", "crossed", 20),
@@ -81,7 +87,8 @@ CHECKS = {
         release: _compat(f"the tests and programs of {release}", f"--only behaviour --releases {release}", 7)
         for release in reversed(list(COMMITS)[-2:])
     },
-    "rolling": _compat("rolling upgrades from [earlier releases](#earlier-releases)", "--only rolling", 12),
+    "rolling": _rolling("[the last two releases](#earlier-releases)", list(COMMITS)[-2:], 5),
+    "rolling-older": _rolling("older releases", list(COMMITS)[1:-2], 7),
     "compat": _compat(
         "their names and files, and old and new dependencies", "--only beside upgrade release mixed tests", 10
     ),
@@ -230,7 +237,7 @@ def write_docs(out):
 
 def main():
     every = CHECKS | FIGURES
-    listing = "".join(f"\n  {name:<13}{one.minutes:3} min  {one.command}" for name, one in every.items())
+    listing = "".join(f"\n  {name:<14}{one.minutes:3} min  {one.command}" for name, one in every.items())
     parser = argparse.ArgumentParser(
         prog="python -m tests.release.long_checks",
         description=__doc__,
