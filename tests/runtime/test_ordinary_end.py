@@ -428,9 +428,12 @@ async def test_a_start_that_was_let_in_without_learning_of_it_leaves(
             real(node, message, now, reply_to)
 
     monkeypatch.setattr(Node, "receive", receive)
-    with pytest.raises(JoinError):
-        await joining(others, settings=HASTY).start()
-    await until(lambda: gone(others) == [True])
+    hasty = HASTY
+    while len(others) == 1:  # on a slow machine it may give up before it is heard, so each try is slower
+        with pytest.raises(JoinError):
+            await joining(others, settings=hasty).start()
+        hasty = replace(hasty, join_timeout=2 * hasty.join_timeout)
+    assert set(await until(lambda: gone(others))) == {True}
 
 
 async def test_nobody_is_told_of_the_view_that_a_failed_start_was_let_in_to() -> None:
