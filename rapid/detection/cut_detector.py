@@ -290,8 +290,9 @@ class CutDetector:
         ]
 
     def has_refused(self, process: Process) -> bool:
-        """Return whether a reported member's host has refused its observers on ``l`` rings."""
-        return self._subjects[process].refused.bit_count() >= self._l
+        """Return whether observers on ``l`` rings have reported that a member's host refuses them."""
+        reports = self._subjects.get(process)  # a crowd's proposal can precede the reports behind it
+        return reports is not None and reports.refused.bit_count() >= self._l
 
     def reveals_others(self, subject: Endpoint) -> bool:
         """Return whether no other member is reported, and the subject cannot become stable without a second

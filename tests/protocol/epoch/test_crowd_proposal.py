@@ -62,6 +62,15 @@ def test_the_reports_of_a_failure_travel_with_a_crowd():
     assert member.epoch.agreement.proposal.size == len(JOINERS) + 1
 
 
+def test_a_voter_follows_a_crowd_that_removes_a_member_of_which_it_has_no_report():
+    root, member = Proband(ROOT), Proband()
+    root.receive(1.0, alerts=(down(root.others[5], ALL_RINGS),))
+    root.epoch.admit(JOINERS, 1.0)
+    (_, _, batch), *_ = root.run(1.4)
+    member.receive(1.4, proposals=batch.proposals)  # as from the coordinator of a classic round
+    assert member.epoch.agreement.proposal == batch.proposals[0]
+
+
 @pytest.mark.parametrize("size", [2, 5])
 def test_few_voters_propose_no_piece_of_a_crowd(size):
     world, members = form(size, 0)
