@@ -129,6 +129,7 @@ PEERS = (
     Peer("rapid-0.4.0", "0.4.0", "release-0.4.0", gives_up=True),
     Peer("rapid-0.5.0", "0.5.0", "release-0.5.0", gives_up=True),
     Peer("rapid-0.6.0", "0.6.0", "release-0.6.0", gives_up=True),
+    Peer("rapid-0.7.0", "0.7.0", "release-0.7.0", gives_up=True),
 )
 
 

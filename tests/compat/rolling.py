@@ -262,7 +262,8 @@ UPGRADES = {
     "0.4.0": ProtectedUpgrade,
     "0.5.0": ProtectedUpgrade,
     "0.6.0": ProtectedUpgrade,
+    "0.7.0": ProtectedUpgrade,
 }
 """The check for each release. 0.0.1 has no exclusive work; see ``first_release.py``."""
-REPEATED = {"0.2.0": "0.3.0", "0.3.0": "0.4.0", "0.4.0": "0.5.0", "0.5.0": "0.6.0"}
+REPEATED = {"0.2.0": "0.3.0", "0.3.0": "0.4.0", "0.4.0": "0.5.0", "0.5.0": "0.6.0", "0.6.0": "0.7.0"}
 """The brief form omits an upgrade whose whole program also runs in the upgrade from a later release."""

@@ -25,6 +25,10 @@ def load(release, name):
     return pickle.loads(base64.b64decode(PICKLES[release][name]["pickle"]))
 
 
+def list_since(first):
+    return list(PICKLES)[list(PICKLES).index(first) :]
+
+
 def test_each_release_has_pickles():
     assert set(PICKLES) == {folder.name for folder in RECORDED.iterdir()}
 
@@ -47,7 +51,7 @@ def test_a_pickle_loads_in_a_process_that_has_not_imported_the_library():
     assert done.stdout == "7\n"
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0", "0.6.0"])
+@pytest.mark.parametrize("release", list_since("0.3.0"))
 def test_a_pickled_lock_token_keeps_its_order_and_its_bytes(release):
     token = load(release, "LockToken")
     assert type(token) is rapid.LockToken
@@ -56,7 +60,7 @@ def test_a_pickled_lock_token_keeps_its_order_and_its_bytes(release):
     assert token < rapid.LockToken(token.cluster_id, token.version, token.serial + 1)
 
 
-@pytest.mark.parametrize("release", ["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"])
+@pytest.mark.parametrize("release", list_since("0.2.0"))
 def test_a_pickled_view_keeps_its_offers_and_values(release):
     view = load(release, "View")
     for each in (view, copy.deepcopy(view), dataclasses.replace(view, version=99)):
@@ -79,7 +83,7 @@ async def test_a_pickled_reader_of_placements_reads(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     placed = json.loads((RECORDED / "0.1.0" / "stored.json").read_text())["placement.sqlite"][-1]
     view = rapid.View(placed["view"]["cluster_id"], placed["view"]["version"], "", ())
-    for release in ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"):
+    for release in list_since("0.1.0"):
         assert await load(release, "Placed")(view) == placed["owners"]
 
 

@@ -273,6 +273,8 @@ def write_results(folder):
     if (root / "rapid" / "bench" / "sweep.py").exists():
         sweep = "--vary gossip_interval=20ms,80ms --limit 90"
         sessions.append(f"run bootstrap --nodes 3 --runs 1 --peers rapid-embedded --settle 0.2 {sweep}")
+    if "seed_offset" in (root / "rapid" / "bench" / "store.py").read_text():
+        sessions.append("run bootstrap --nodes 4 --runs 1 --peers rapid --settle 0.2")  # gets the next seed
     for number, options in enumerate(sessions, 1):
         subprocess.run([*bench, *options.split(), "--db", file], cwd=root, check=True)
         with closing(sqlite3.connect(file)) as db, db:
