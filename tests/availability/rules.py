@@ -428,7 +428,7 @@ CUTS = [
     ),
     Rule(
         "Only the root and its observers time out.",
-        TREE + "_time_out",
+        TREE + "_may_give_up",
         "now >= self._latest",
         "True",
         "one of 40 is impatient",

@@ -256,11 +256,14 @@ class Convergecast:
             self._flood("missing_reports", now)
         elif root == me:
             self._flood("missing_votes", now)
-        elif root in self._configuration.subjects(me) or now >= self._latest:
+        elif self._may_give_up(root, now):
             self._flood("silent_root", now)
         else:
             self._ends_at = now + self._timeout / 2  # another voter may become the root
         return not self.is_active
+
+    def _may_give_up(self, root: Endpoint, now: float) -> bool:
+        return root in self._configuration.subjects(self._context.me) or now >= self._latest
 
     def _flood(self, reason: str, now: float) -> None:
         """Have the gossip flood all entries from now on. Idempotent."""
