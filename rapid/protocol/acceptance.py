@@ -90,6 +90,13 @@ def _of_a_member(name: str) -> Callable[[Header, AcceptanceContext], str | None]
     return rule
 
 
+def _decided(header: Header, here: AcceptanceContext) -> str | None:
+    """Accept a member's decision. If all members have left together, they confirm that to each other."""
+    mine = here.configuration
+    have_all_left = mine is not None and header.cluster_id == mine.cluster_id and not mine.voter_count
+    return None if have_all_left and here.knows(header.sender) else _DECISION(header, here)
+
+
 def _leaving(header: Header, here: AcceptanceContext) -> str | None:
     mine = here.configuration
     # a joiner that has given up may leave, too
@@ -154,6 +161,7 @@ def _implausible(header: Header, known: int) -> str | None:
 
 
 _GOSSIP = _of_a_member("gossip")
+_DECISION = _of_a_member("decision")
 RULES: dict[type[Any], Callable[[Header, AcceptanceContext], str | None]] = {
     # questions are answered; the handlers check the rest
     Probe: _anyone,
@@ -171,7 +179,7 @@ RULES: dict[type[Any], Callable[[Header, AcceptanceContext], str | None]] = {
     UpdateRequest: _of_a_member("update"),
     JoinerUnreachable: _joiner_unreachable,
     GossipBatch: _gossip,
-    Decided: _of_a_member("decision"),
+    Decided: _decided,
     LeaseRequest: _of_a_member("lease"),
     LeaseQuery: _of_a_member("lease"),
     LeaseGrant: _of_a_member("lease"),

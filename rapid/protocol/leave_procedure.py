@@ -5,6 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from rapid.overlay.configuration import Configuration
+from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint, NodeId
 from rapid.protocol.context import Context
 from rapid.protocol.epoch.audience import FANOUT, asked
@@ -44,7 +45,8 @@ class LeaveProcedure:
     they may need its vote, as they do to remove a voter that has just died.
 
     A voter that learns of the decision on its removal stays for a while, until a remaining member knows it
-    too. Otherwise the decision could be lost with the leavers.
+    too. Otherwise the decision could be lost with the leavers. If no member remains, each leaver confirms the
+    decision to its subjects, and stays until its observers have confirmed it. They could ask nobody else.
     """
 
     def __init__(self, context: Context, now: float, timeout: float | None = None) -> None:
@@ -54,6 +56,8 @@ class LeaveProcedure:
         self._attempts = 0
         self._successor: Configuration | None = None
         """The configuration without this voter, one of whose members must learn of it."""
+        self._observers: set[Endpoint] = set()
+        """The observers that leave with all other members, and have not confirmed that yet."""
         self._stays = False
         self._check_time = CHECK_TIME * context.settings.probe_timeout
         self.check = VoteCheck(context)
@@ -118,6 +122,11 @@ class LeaveProcedure:
         """Wait for a member of the decided configuration. Mostly its notice is on the way already."""
         self._successor, self.probe_at = successor, now + self._context.settings.gossip_interval
 
+    def await_observers(self, mine: Configuration, cut: Cut) -> None:
+        """Wait for this member's observers to confirm a cut after which no member remains."""
+        leavers = {removal.endpoint for removal in cut.removed if removal.left}
+        self._observers = leavers.intersection(mine.observers(self._context.me)) - {self._context.me}
+
     def remind(self, now: float) -> None:
         """Probe some remaining voters, if it is time to. Those that lack the decision then ask for it."""
         context = self._context
@@ -132,6 +141,9 @@ class LeaveProcedure:
         if self._agreed_at is None or version < self._agreed_at:
             return False
         if version == self._agreed_at and self._successor is not None and peer not in self._successor:
+            return False
+        self._observers -= {peer}
+        if self._observers:
             return False
         self.due = inf
         return True

@@ -206,10 +206,13 @@ class Membership:
             for neighbour in self.epoch.list_audience(cut):
                 self._context.outbox.send(neighbour, short if neighbour in informed else whole)
         me = self._context.me
-        for endpoint in dict.fromkeys(
-            (*audience.notified(mine, cut, me), *audience.handing_over(mine, cut, me))
-        ):
-            self._context.outbox.send(endpoint, whole)
+        notified = [*audience.notified(mine, cut, me), *audience.handing_over(mine, cut, me)]
+        if self.leave is not None and not (mine.size_after(cut) or mine.seats_after(cut)):
+            self.leave.await_observers(mine, cut)
+            notified += mine.subjects(me)
+        for endpoint in dict.fromkeys(notified):
+            if endpoint != me:  # if all voters leave, a voter's share can include itself
+                self._context.outbox.send(endpoint, whole)
 
     def follow(self, steps: Sequence[Step], now: float) -> None:
         """Carry out the steps of the monitor."""

@@ -1,4 +1,4 @@
-"""Members that leave beside failures which nobody has detected yet. Those who remain keep a quorum."""
+"""Members that leave together, or beside failures which nobody has detected yet. The rest keep a quorum."""
 
 from math import inf
 
@@ -37,6 +37,27 @@ def events(world, member, kind):
 
 def recovers(world):
     return world.run_until(lambda: world.agreed() and world.has_quorum(world.newest), 30.0)
+
+
+@pytest.mark.parametrize("durable", [False, True])
+@pytest.mark.parametrize(("voters", "workers"), [(3, 0), (4, 0), (8, 0), (1, 3), (3, 3)])
+def test_a_whole_cluster_leaves_within_half_a_second(voters, workers, durable):
+    world, members = cluster(voters, workers, durable=durable)
+    assert stop(world, members, timeout=inf) < 0.5
+    assert [events(world, member, Left) for member in members] == [[Left(True)]] * len(members)
+
+
+def test_the_last_members_wait_for_a_leaver_that_has_missed_the_decision():
+    world, members = cluster(1, 2)
+    *informed, late = members
+    world.leave(members)
+    world.run(0.01)
+    world.black_hole(informed, late, both=False)
+    world.run(0.6)
+    assert [world.processes_of(member)[-1].node.configuration.size for member in members] == [0, 0, 3]
+    world.heal()
+    world.run(3.0)
+    assert [events(world, member, Left) for member in members] == [[Left(True)]] * 3
 
 
 def test_a_needed_voter_stays_until_the_failure_is_decided_and_says_why():
