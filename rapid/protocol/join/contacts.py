@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Hashable, Sequence
+from collections.abc import Container, Sequence
 from math import inf
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
+from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.join.seed_answers import Answer, SeedAnswers
 from rapid.protocol.messages import JoinReply, JoinRequest, JoinStatus
@@ -19,8 +20,6 @@ TRUSTED_LIMIT = 3
 """The maximum number of probing members to ask besides the seeds, and of remembered clusters."""
 CROWDED = "processes are waiting to join there"
 """The end of the reason for waiting at a busy seed."""
-
-_T = TypeVar("_T", bound=Hashable)
 
 
 class TrustedClusters(NamedTuple):
@@ -55,7 +54,7 @@ class Contacts:
         self.answers = SeedAnswers()
         self._me = me
         self._discovered: tuple[Endpoint, ...] = ()
-        self._listed_by: dict[Endpoint, None] = {}
+        self._listed_by = BoundedDict[Endpoint, None](NAMED_LIMIT)
         """The processes that have asked this one as one of their seeds."""
         self._responders: dict[Endpoint, Endpoint] = {}
         """The address under which each seed has last answered."""
@@ -63,22 +62,22 @@ class Contacts:
         """A seed at which another process has answered under this one's address."""
         self._mine = {me}
         """The addresses at which this process has reached itself."""
-        self._shared: dict[Endpoint, None] = {}
+        self._shared = BoundedDict[Endpoint, None](NAMED_LIMIT)
         """The seeds at which another process has answered under its own address."""
         self._trusted = trusted
-        self._clusters: dict[ClusterId, None] = {}
+        self._clusters = BoundedDict[ClusterId, None](TRUSTED_LIMIT)
         """The clusters of members that have answered."""
-        self._probers: dict[Endpoint, None] = {}
+        self._probers = BoundedDict[Endpoint, None](TRUSTED_LIMIT)
         self._untrusted_cluster: ClusterId | None = None
         self._memory = CLUSTER_MEMORY * settings.join_attempt_timeout
-        self._living: dict[ClusterId, float] = {}
+        self._living = BoundedDict[ClusterId, float](NAMED_LIMIT)
         """For each cluster heard of, the time until which this process must not found another. -inf marks a
         cluster that can never have a quorum again."""
         self._informants: dict[ClusterId, dict[tuple[Endpoint, NodeId], None]] = {}
         """The members that have answered for each of the latest clusters."""
         self._remembered: tuple[Endpoint, float] | None = None
         """The last voter that reported a cluster in its state file, and when that report expires."""
-        self._named: dict[Endpoint, None] = {}
+        self._named = BoundedDict[Endpoint, None](NAMED_LIMIT)
 
     @property
     def first_seed(self) -> Endpoint | None:
@@ -143,7 +142,7 @@ class Contacts:
     def on_requested(self, request: JoinRequest) -> None:
         """Record whether another process of an election lists this one as a seed."""
         if request.to_seed:
-            _remember(self._listed_by, (request.sender,), NAMED_LIMIT)
+            self._listed_by[request.sender] = None
 
     def on_seed_answered(self, seed: Endpoint, reply: JoinReply) -> None:
         """Record the answer of another process to a request that was sent to this address."""
@@ -170,7 +169,7 @@ class Contacts:
 
     def record_alias(self, seed: Endpoint) -> None:
         """Keep asking a seed that has led to another process, even if it also leads to this one."""
-        _remember(self._shared, (seed,), NAMED_LIMIT)
+        self._shared[seed] = None
 
     def begin_round(self) -> list[Endpoint]:
         """Take over the newest seeds, and return the peers to ask in this round."""
@@ -180,12 +179,7 @@ class Contacts:
 
     def expects(self, sender: Endpoint) -> bool:
         """Return whether this process has a reason to ask this peer."""
-        return (
-            sender in self._named
-            or sender in self.seeds
-            or sender in self.next_seeds
-            or sender in self._probers
-        )
+        return sender in self._named or sender in self.next_seeds or self.is_asked(sender)
 
     def is_other_cluster(self, cluster_id: ClusterId) -> bool:
         """Return whether this process was a member before, and not of this cluster."""
@@ -201,13 +195,13 @@ class Contacts:
             return
         if reply.status in (JoinStatus.NOT_A_MEMBER, JoinStatus.GRANTED):
             self._living[reply.cluster_id], self.ended = -inf, reply.cluster_id
-            self._forget_oldest_cluster()
             return
-        _remember(self._clusters, (reply.cluster_id,), TRUSTED_LIMIT)
+        self._clusters[reply.cluster_id] = None
         self.lives(reply.cluster_id, now)
-        self._informants = {cluster: self._informants.get(cluster, {}) for cluster in self._clusters}
+        self._informants.setdefault(reply.cluster_id, BoundedDict(NAMED_LIMIT))
+        self._informants = {cluster: self._informants[cluster] for cluster in self._clusters}
         if reply.node_id is not None:
-            _remember(self._informants[reply.cluster_id], ((reply.sender, reply.node_id),), NAMED_LIMIT)
+            self._informants[reply.cluster_id][reply.sender, reply.node_id] = None
 
     def record_ended(self, node_ids: Container[NodeId]) -> None:
         """Stop waiting for a cluster once the seeds that have answered for it have provably ended."""
@@ -223,11 +217,6 @@ class Contacts:
         """Record that this cluster has members, which postpones founding another."""
         if self._living.get(cluster_id) != -inf:
             self._living[cluster_id] = now + self._memory
-        self._forget_oldest_cluster()
-
-    def _forget_oldest_cluster(self) -> None:
-        if len(self._living) > NAMED_LIMIT:
-            del self._living[next(iter(self._living))]
 
     @property
     def cluster_until(self) -> float:
@@ -243,7 +232,8 @@ class Contacts:
 
     def name(self, *members: Endpoint) -> None:
         """Record a member that has answered, and the members that it named, as expected senders."""
-        _remember(self._named, members, NAMED_LIMIT)
+        for member in members:
+            self._named[member] = None
 
     def is_asked(self, sender: Endpoint) -> bool:
         """Return whether each round asks this peer."""
@@ -258,7 +248,7 @@ class Contacts:
         """
         known = cluster_id in self._trusted.cluster_ids or cluster_id in self._clusters
         if is_wanted or known or self._trusted.named or (as_seed and self.is_seed):
-            _remember(self._probers, (sender,), TRUSTED_LIMIT)
+            self._probers[sender] = None
             return True
         self.untrusted, self._untrusted_cluster = sender, cluster_id
         return False
@@ -325,12 +315,3 @@ def _count_hosts(others: Sequence[Endpoint], own: Sequence[Endpoint]) -> int:
 def _find_family(address: Endpoint) -> int | None:
     """Return the IP version of an address, or None for a host name."""
     return 6 if ":" in address.host else 4 if address.host.replace(".", "").isdigit() else None
-
-
-def _remember(known: dict[_T, None], new: Sequence[_T], limit: int) -> None:
-    """Add items as the newest entries, and evict the oldest beyond the limit."""
-    for item in new:
-        known.pop(item, None)
-        known[item] = None
-    while len(known) > limit:
-        del known[next(iter(known))]
