@@ -419,6 +419,7 @@ class Driver:
         assert self._discovery is not None
         assert self._known_as is not None, "join() comes after start() has bound the port"
         self._seeds = seeds = await self._discovery.addresses(self._known_as)
+        self.transport.openings.seeds = frozenset(seeds)
         log.debug("seeds looked up", local=str(self._known_as), seeds=[str(seed) for seed in seeds])
         self._turn(lambda core, now: then(core, seeds, now))
         if self._registration is not None and (ended := self._registration.ended):

@@ -27,6 +27,9 @@ NEW_ENDPOINTS_LIMIT = 32
 """How many streams may be opened at the same time to endpoints that were never reached."""
 KNOWN_ENDPOINTS_LIMIT = 128
 """How many streams may be opened at the same time to endpoints that were reached before."""
+SEEDS_LIMIT = 128
+"""How many streams may be opened at the same time to seeds that were never reached. A joiner asks up to 20
+seeds a second, and a dead one holds its place for 6 s."""
 REMEMBERED_LIMIT = 4096
 """How many reached endpoints are remembered."""
 
@@ -68,18 +71,21 @@ class Openings:
     """Limits how many streams are opened at the same time.
 
     Endpoints that were never reached have a limit of their own, so that they cannot delay streams to the
-    others.
+    others. So do the ``seeds`` among them, because a list may keep many dead hosts.
     """
 
     def __init__(self, stats: Counter[str]) -> None:
+        self.seeds: frozenset[Endpoint] = frozenset()
         self._stats = stats
+        self._for_seeds = asyncio.Semaphore(SEEDS_LIMIT)
         self._for_new = asyncio.Semaphore(NEW_ENDPOINTS_LIMIT)
         self._for_known = asyncio.Semaphore(KNOWN_ENDPOINTS_LIMIT)
         self._known: dict[Endpoint, None] = {}
 
     def to(self, endpoint: Endpoint) -> asyncio.Semaphore:
         """Return the semaphore to hold while a stream to this endpoint is opened."""
-        semaphore = self._for_known if endpoint in self._known else self._for_new
+        for_unknown = self._for_seeds if endpoint in self.seeds else self._for_new
+        semaphore = self._for_known if endpoint in self._known else for_unknown
         if semaphore.locked():
             self._stats["streams_delayed"] += 1
         return semaphore

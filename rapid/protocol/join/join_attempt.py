@@ -255,6 +255,7 @@ class JoinAttempt:
             self._outbox.reject("unrequested_reply", reply.sender)
             return None
         self._timeouts.on_heard(reply.crowd)
+        self._timeouts.renew_patience(is_busy=bool(reply.crowd or (reply.attempt and asked is None)))
         if reply.status is JoinStatus.WAITING and not self._is_follower:
             # seeds would confirm each other's belief in a cluster that has ended
             reply = replace(reply, status=JoinStatus.NOT_A_MEMBER, cluster_id=None, crowd=0)
@@ -446,7 +447,8 @@ class JoinAttempt:
             self._ask_next(now)
             # seeds are few, and founding waits for their rounds
             wait = self._timeouts.wait_for_seed(is_last=not asking.round, backs_off=self._is_follower)
-            self._schedule(now + wait, now)
+            limit = self._timeouts.limit_wait(len(self._contacts.seeds), now) if asking.round else inf
+            self._schedule(now + min(wait, limit), now)
         elif asking.pending:
             self._schedule(min(asked.until for asked in asking.pending.values()), now)
         else:
@@ -478,6 +480,7 @@ class JoinAttempt:
             return self._end(FoundCluster(rule))
         self._outbox.put(Discover())
         self._schedule(now + self._asking.back_off() * (0.5 + self._rng.random()), now)
+        self._timeouts.renew_patience()
         self._asking.round = self._next_round()
         return None
 

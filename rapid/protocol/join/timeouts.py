@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from math import inf
+
 from rapid.settings import Settings
 
 FIRST_WAIT = 0.25
 """The wait for one seed before the next is asked, in ``join_attempt_timeout``."""
 GROWTH = 4
 """Each unanswered request multiplies that wait by this, up to as many ``join_attempt_timeout``."""
+FEW_SEEDS, SWEEP, SHORTEST_WAIT = 5, 3, 0.05
+"""Once a longer list seems dead, its seeds share ``SWEEP`` timeouts, and each gets at least the shortest."""
 JOINERS_PER_TIMEOUT = 16
 """So many other joiners at a seed extend the wait for admission by one ``join_attempt_timeout``."""
 LONGEST = 15
@@ -26,12 +30,24 @@ class Timeouts:
         self._settings = settings
         self._wait = FIRST_WAIT
         self._progress = (0, 0)
+        self._silent_since, self._is_busy = inf, False
 
     def wait_for_seed(self, *, is_last: bool, backs_off: bool) -> float:
         """Return the seconds to wait for the seed that is being asked. A round waits longer for its last."""
         wait = max(self._wait if backs_off else FIRST_WAIT, float(is_last))
         self._wait = min(GROWTH * wait, GROWTH)
         return self._settings.join_attempt_timeout * wait
+
+    def limit_wait(self, seeds: int, now: float) -> float:
+        """Return the most seconds to wait for one of so many seeds. Busy seeds get the first three waits."""
+        timeout, self._silent_since = self._settings.join_attempt_timeout, min(self._silent_since, now)
+        patience = self._silent_since + (FIRST_WAIT + 1 + GROWTH) * timeout - now
+        hurries = seeds > FEW_SEEDS and not self._is_busy
+        return max(patience, timeout * max(SWEEP / seeds, SHORTEST_WAIT)) if hurries else inf
+
+    def renew_patience(self, *, is_busy: bool = False) -> None:
+        """Record an answer or a new round. Once a seed was busy, silence no longer suggests dead seeds."""
+        self._silent_since, self._is_busy = inf, self._is_busy or is_busy
 
     def on_heard(self, crowd: int = 0) -> None:
         """Record an answer or a failed connection. Only a crowded seed is expected to be slow again."""

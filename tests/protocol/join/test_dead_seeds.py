@@ -1,0 +1,96 @@
+"""Dead seeds delay a join only a little, and busy seeds are not asked more often for that."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from itertools import pairwise
+
+import pytest
+
+from rapid.protocol.join import timeouts
+from rapid.protocol.messages import JoinRequest
+from rapid.simulation import Processors, World
+from rapid.testing import VirtualNetwork
+
+from .test_join_steps import OUTSIDE, WAIT, Joiner
+
+
+def time_requests(joiner, count):
+    """Return the times of the next requests, in ``join_attempt_timeout``."""
+    return [joiner.next_request()[0] / WAIT for _ in range(count)]
+
+
+@pytest.mark.parametrize("is_seed", [False, True])
+@pytest.mark.parametrize("count", [6, 9, 27, 59])
+@pytest.mark.parametrize("refusing", [0, 2, 3, 7])
+def test_all_of_up_to_60_seeds_are_asked_within_nine_timeouts(count, is_seed, refusing):
+    joiner = Joiner(*range(2 - is_seed, count + 2))
+    asked = {*joiner.asked_first}
+    for number in range(1, count):
+        now, seed, _ = joiner.next_request()
+        asked.add(seed)
+        if refusing and number % refusing == 0:
+            joiner.attempt.unreachable(seed, now, refused=True)
+    assert len(asked) == count
+    assert now < 8.5 * WAIT
+
+
+def test_the_first_seeds_of_each_round_have_time_to_answer_however_long_the_list():
+    times = time_requests(Joiner(*range(2, 202)), 203)
+    assert times[:3] == [0.25, 1.25, 5.25]
+    assert min(after - before for before, after in pairwise(times)) == pytest.approx(0.05)
+    assert times[200] - times[199] == pytest.approx(4.0)
+    assert times[199] - times[198] > 4.0
+
+
+def test_five_seeds_are_never_hurried():
+    assert time_requests(Joiner(*range(2, 7)), 4) == [0.25, 1.25, 5.25, 9.25]
+
+
+@pytest.mark.parametrize(("attempt", "last"), [(11, 5.3), (1, 9.25)], ids=["prompt", "late"])
+def test_an_answer_interrupts_the_hurry_and_a_late_one_ends_it(attempt, last):
+    joiner = Joiner(*range(2, 62))
+    now = time_requests(joiner, 10)[-1]
+    joiner.hears(2, OUTSIDE, attempt, now * WAIT)
+    assert [time - now for time in time_requests(joiner, 5)] == pytest.approx([0.0, 0.25, 1.25, 5.25, last])
+
+
+def test_a_joiner_that_has_heard_of_a_crowd_never_hurries():
+    joiner = Joiner(*range(2, 62))
+    joiner.is_referred(0.1, crowd=32)
+    assert [after - before for before, after in pairwise(time_requests(joiner, 6))] == pytest.approx([4] * 5)
+
+
+@pytest.mark.parametrize(("is_seed", "seed"), [(True, 0), (False, 0), (False, 1), (False, 2)])
+def test_a_real_member_finds_three_living_seeds_among_60(is_seed, seed):
+    async def join(network):
+        me, *addresses = (network.address() for _ in range(61))
+        dead, living = addresses[:57], addresses[57:]
+        await network.crash(*dead, silent=True)
+        members = [await network.add(address, seeds=[*living, *dead]) for address in living]
+        await asyncio.sleep(10)  # the members probe the dead seeds too
+        began = network.now
+        members.append(await network.add(me, seeds=[*dead, *living, *[me] * is_seed]))
+        assert network.now - began < 9.0
+        assert [member.stats["streams_delayed"] for member in members] == [0] * 4
+
+    VirtualNetwork(seed=seed).run(join)
+
+
+def test_a_mass_join_asks_busy_seeds_no_more_often_than_without_the_hurry(monkeypatch):
+    def count_requests():
+        world, sent = World(1, processors=Processors(members=1)), Counter()
+        seeds = [f"m{number}:7400" for number in range(8)]
+        world.add_members(100, seeds=seeds)
+        world.start(seeds)
+        world.expect_agreement(30.0)
+        world.set_processors(Processors(accepted=0.1, members=1))
+        world.watch(lambda sender, message: sent.update([type(message)]))
+        world.start()
+        world.expect_agreement(60.0)
+        return sent[JoinRequest]
+
+    hurried = count_requests()
+    monkeypatch.setattr(timeouts, "FEW_SEEDS", 1000)
+    assert 2 * 92 < hurried <= count_requests()
