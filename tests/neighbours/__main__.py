@@ -8,12 +8,13 @@ import tempfile
 from pathlib import Path
 
 from tests.compat.tool import ROOT, uv
+from tests.platforms.isolation import unshare
 
 from .catalogue import ENVIRONMENTS, TOOLS
 
 # only loopback, no host name to look up, and no process that outlives the checks
 ISOLATED = [
-    *("unshare", "--map-root-user", "--net", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"),
+    *unshare("--net", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"),
     *("sh", "-ec", 'ip link set lo up; hostname localhost; "$@"; exit', "sh"),
 ]
 

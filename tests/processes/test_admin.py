@@ -19,6 +19,7 @@ from rapid.cli import main
 from rapid.cli.remote import AgentClient as Remote
 from rapid.cli.remote import Refused
 from rapid.protocol.lease.offers import IDLE
+from tests.platforms.isolation import unshare
 from tests.support.processes import RAPID, run_command, started_on_loop
 
 from .waiting import LOCAL, until, until_all_see
@@ -195,7 +196,7 @@ async def test_an_agent_reads_its_settings_from_a_file_and_variables(tmp_path: P
 
 def in_namespaces(*command: str) -> list[str]:
     """The command as PID 1, in a network of its own."""
-    prefix = ["unshare", "-rnpf", "--mount-proc", "--kill-child"]
+    prefix = unshare("-npf", "--mount-proc", "--kill-child")
     try:
         run_command(*prefix, "ip", "link", "set", "lo", "up", text=False)
     except (OSError, subprocess.CalledProcessError):

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from tests.platforms.isolation import unshare
 from tests.support.processes import run_command
 
 NETWORKS = """
@@ -73,7 +74,7 @@ CASES = [
 
 
 def test_the_address_that_routes_to_the_seeds_is_advertised():
-    namespace = ["unshare", "-rn", "sh", "-ec"]
+    namespace = unshare("-n", "sh", "-ec")
     try:
         run_command(*namespace, NETWORKS, text=False)
     except (OSError, subprocess.CalledProcessError):

@@ -12,6 +12,7 @@ from structlog.testing import capture_logs
 from rapid import Endpoint, discovery
 from rapid.runtime.own_host import Listener
 from rapid.runtime.seeds import LOOPBACK_ONLY, Discovery
+from tests.platforms.isolation import unshare
 from tests.support.processes import run_command
 from tests.transport.names import loopbacks
 
@@ -73,10 +74,10 @@ async def test_a_member_on_loopback_says_once_that_other_hosts_cannot_reach_it(p
 
 @pytest.mark.verify
 def test_three_debian_hosts_form_a_cluster_or_say_why_not():
-    trial = ["unshare", "-rnmu", "ip", "link", "add", "hub", "type", "bridge"]
+    trial = unshare("-nmu", "ip", "link", "add", "hub", "type", "bridge")
     if not shutil.which("unshare") or run_command(*trial, check=False).returncode:
         pytest.skip("needs unshare, ip and user namespaces")
-    done = run_command("unshare", "-rn", sys.executable, "-m", "tests.fixed_hosts.debian", timeout=100)
+    done = run_command(*unshare("-n"), sys.executable, "-m", "tests.fixed_hosts.debian", timeout=100)
     hosts = json.loads(done.stdout)
     outcomes = {title: [host[title] for host in hosts] for title in hosts[0]}
 

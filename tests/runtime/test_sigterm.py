@@ -8,6 +8,7 @@ import sys
 import pytest
 
 from rapid import Settings, blocking
+from tests.platforms.isolation import unshare
 from tests.runtime.test_ordinary_end import founder, removal
 from tests.support.processes import run_command
 
@@ -298,7 +299,7 @@ def test_the_handlers_of_the_program_and_forked_children_are_untouched():
 
 @pytest.mark.verify
 def test_pid_1_leaves_and_exits():
-    launcher = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child"]
+    launcher = unshare("--pid", "--fork", "--kill-child")
     if not shutil.which("unshare") or subprocess.run([*launcher, "true"], check=False).returncode:
         pytest.skip("there are no PID namespaces here")
     with founder() as (cluster, changes):
