@@ -40,7 +40,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 
 .PHONY: verify availability availability-tables coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres
 .PHONY: windows macos wine
-.PHONY: verify-cases verify-properties linearizability tooz kubernetes-servers prometheus-servers
+.PHONY: verify-cases verify-properties linearizability tooz torchrun-handler kubernetes-servers prometheus-servers
 .PHONY: worlds worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
 .PHONY: long-checks package check-package other-python compat neighbours hosts
@@ -109,7 +109,8 @@ web: $(VENV)/.installed-web
 # OPTIONS="--seconds 60 --seed 1" for the random faults at its end, which otherwise last ten minutes
 ## processes on broken networks; needs root on Linux, iproute2 and nftables
 network: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -m network $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest -m network $(PYTEST_FLAGS) tests/network tests/bench/test_faults.py \
+		tests/bench/benchmarks/test_datastore.py
 	$(BIN)/python -m tests.network.nemesis $(OPTIONS)
 
 ## benchmarks on six hosts in namespaces, over SSH; needs root on Debian or Ubuntu
@@ -139,8 +140,12 @@ linearizability: $(VENV)/.installed-dev
 # in a network of its own, because one of tooz's tests needs a fixed port to be closed
 ## the tests of tooz, from its wheel, against the example driver; needs Linux
 tooz: $(VENV)/.installed-dev build/tooz/.installed
-	PYTHONPATH=$(abspath build/tooz) unshare --map-root-user --net \
+	PYTHONPATH=$(abspath build/tooz) unshare $(if $(filter 0,$(shell id -u)),,--map-root-user) --net \
 		sh -c 'ip link set lo up && $(BIN)/python -m tests.locking.tooz_suite $(PYTEST_FLAGS)'
+
+## the rendezvous handler under real PyTorch; needs micromamba or conda
+torchrun-handler: $(PYTORCH)/.installed
+	$(PYTORCH)/bin/python -m pytest --quiet --noconftest --config-file /dev/null --rootdir . -p no:cacheprovider tests/torchrun/test_handler.py
 
 ## random worlds of one KIND; WORLDS=1000, FIRST_SEED=0; OPTIONS=--help lists the kinds
 worlds: $(VENV)/.installed-dev
@@ -196,13 +201,12 @@ bench-locks: $(VENV)/.installed-bench $(VENV)/.uv
 	$(BIN)/python -m benchmarks.locks $(OPTIONS)
 
 ## real training through faults, beside c10d; BACKENDS=rapid, OPTIONS=--help; needs root on Linux, and micromamba or conda
-torchrun: $(PYTORCH)/.installed
-	$(PYTORCH)/bin/python -m pytest --quiet --noconftest --config-file /dev/null --rootdir . -p no:cacheprovider tests/torchrun/test_handler.py
+torchrun: torchrun-handler
 	$(PYTORCH)/bin/python -m benchmarks.torchrun $(addprefix --backends ,$(BACKENDS)) $(OPTIONS)
 
 ##@ Release
 
-## the long checks and the measurements on one commit, in about eight hours; it resumes; OPTIONS=--help
+## the long checks and the measurements of a release, in about ten hours; it resumes; OPTIONS=--help
 long-checks: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.release.long_checks $(OPTIONS)
 
@@ -220,8 +224,8 @@ check-package: package $(VENV)/.installed-package
 	$(BIN)/python -m tests.release.description dist/*.whl
 	$(BIN)/python -m tests.release.archives dist
 	$(BIN)/python -m venv build/tried
-	build/tried/bin/python -m pip --disable-pip-version-check --quiet install dist/*.whl
-	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --no-compile 'rapid-membership[bench]'
+	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) dist/*.whl
+	build/tried/bin/python -m pip --disable-pip-version-check --quiet install --constraint $(LOCK) --no-compile 'rapid-membership[bench]'
 	cd build/tried && bin/python -P ../../tests/release/smoke.py
 	build/tried/bin/python -P tests/release/installed_bench.py
 
@@ -248,7 +252,7 @@ neighbours: $(VENV)/.installed-dev $(VENV)/.uv
 hosts: $(VENV)/.installed-dev $(VENV)/.uv
 	$(BIN)/python -m tests.hosts $(OPTIONS) $(PYTEST_FLAGS)
 
-# OPTIONS=--brief runs the part that .ci/run takes; both need root, or the right to create user namespaces
+# OPTIONS=--brief runs the part that .ci/nightly takes; both need root, or the right to create user namespaces
 ## the portable tests with a Windows CPython under Wine; needs Debian on x86-64, and micromamba or conda
 windows: $(VENV)/.installed-dev $(VENV)/.uv wine
 	$(WINE) python.exe -m pytest --part=everyday --timeout 600 $(OPTIONS) $(PYTEST_FLAGS)

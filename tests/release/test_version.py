@@ -67,8 +67,9 @@ def test_a_matching_tag_has_no_problems(tree: Path) -> None:
 
 
 def test_the_exit_status_shows_whether_a_tag_can_be_released(
-    tree: Path, capsys: pytest.CaptureFixture[str]
+    tree: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(tag, "require_long_checks", lambda _: None)  # see test_long_checks.py
     assert tag.main("v1.2.0", tree) == 0
     assert capsys.readouterr() == ("", "")
     assert tag.main("v1.2.1", tree) == 1
