@@ -7,7 +7,7 @@ PYTEST_FLAGS ?=
 # processes that share the tests; four keep two cores busy, since many tests wait. 0: all in one, for a debugger
 WORKERS ?= 4
 # the parts that `make test-rest` runs; see tests/support/parts.py
-REST ?= simulated real
+REST ?= project simulated real
 OPTIONS ?=
 # 1 lets a target that runs as root install the Debian packages that it needs
 export INSTALL_SYSTEM_PACKAGES ?=
@@ -106,7 +106,7 @@ proto: $(VENV)/.installed-dev
 demo: $(VENV)/.installed-cli
 	$(BIN)/rapid demo --nodes 30 --kill 5
 
-## what all steps of .ci/run need, installed at once
+## what all steps of .ci/run and .ci/nightly need, installed at once
 install: $(VENV)/.uv
 	@$(BIN)/python -m tests.release.lock --check
 	$(UV_INSTALL) --python $(BIN)/python --editable '.[all]' $(CI_GROUPS:%=--group %)

@@ -27,8 +27,12 @@ jobs:
     needs: version
     uses: ./.github/workflows/checks.yml
 
+  nightly:
+    needs: version
+    uses: ./.github/workflows/nightly.yml
+
   publish:
-    needs: checks
+    needs: [checks, nightly]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     environment:

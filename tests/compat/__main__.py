@@ -34,13 +34,19 @@ def hold_release(*, brief: bool) -> None:
         first_release.run()
 
 
+def name_release(text: str) -> str:
+    return list(COMMITS)[-1] if text == "last" else text
+
+
 def main() -> None:
     """Raise SystemExit when any of it fails."""
     parser = argparse.ArgumentParser(prog="python -m tests.compat", description=__doc__)
     parser.add_argument("--brief", action="store_true", help="fewer tests, and a shorter rolling upgrade")
     parser.add_argument("--only", choices=PARTS, nargs="+", default=PARTS, help="some parts of it")
     group = parser.add_argument_group("for the parts rolling and behaviour")
-    group.add_argument("--releases", choices=COMMITS, nargs="+", default=list(COMMITS))
+    group.add_argument(
+        "--releases", type=name_release, choices=COMMITS, nargs="+", default=list(COMMITS), help="also: last"
+    )
     group.add_argument("--main", type=Path, default=ROOT, help="take the library from another tree")
     group.add_argument("--tests", nargs="+", default=(), help="only these paths of a release")
     group.add_argument("--workers", type=int, default=3, help="processes that share the tests")

@@ -59,7 +59,7 @@ def check(command: str) -> None:
                 _pip(arguments)
             case "python" | "python3":
                 _python(arguments)
-            case ".ci/run" | ".ci/as-user":
+            case ".ci/run" | ".ci/nightly" | ".ci/as-user":
                 assert (ROOT / program).is_file()
             case other:
                 assert other in KNOWN, f"{other!r} is not known: add it to KNOWN in test_commands.py"

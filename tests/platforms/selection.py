@@ -13,7 +13,7 @@ LIST = tomllib.loads(Path(__file__).with_name("portable.toml").read_text(encodin
 
 
 def pytest_addoption(parser):
-    parser.addoption("--brief", action="store_true", help="off Linux, run only the part that .ci/run takes")
+    parser.addoption("--brief", action="store_true", help="off Linux, run only the part of .ci/nightly")
 
 
 def _is_narrowed(config):

@@ -2,12 +2,15 @@
 
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.neighbours.__main__ import ISOLATED, can_isolate
 
 ROOT = Path(__file__).parents[2]
 
@@ -40,23 +43,49 @@ def test_only_a_failure_of_this_library_fails_the_smoke_test(tmp_path, failing, 
     assert (done.returncode == 0, "kinship" in done.stderr) == (passes, passes)
 
 
+def run_ci(folder, script, *arguments, make='echo "output of $1"'):
+    """Run a script of .ci in the folder, with this line in place of make."""
+    shutil.copytree(ROOT / ".ci", folder / ".ci")
+    write_program(folder / ".ci/as-user", '"$@"')
+    write_program(folder / "make", make)
+    variables = {"PATH": f"{folder}:/usr/bin:/bin", "HOME": str(folder), "PYTHON": sys.executable}
+    command = ["bash", folder / ".ci" / script, *arguments]
+    return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=100, check=False)
+
+
 @pytest.mark.parametrize(
-    "failing", ["nothing", "lint", "demo", "types", "test", "test-rest", "check-package"]
+    ("script", "failing"),
+    [
+        *(("run", one) for one in ("nothing", "lint", "demo", "types", "test", "REST=project", "compat")),
+        *(("nightly", one) for one in ("nothing", "install", "REST=simulated", "REST=real", "bench-smoke")),
+    ],
 )
-@pytest.mark.parametrize("choice", [{}, {"IN_TURN": "1"}], ids=["overlapping", "in turn"])
-def test_ci_fails_when_a_step_fails_in_the_foreground_or_the_background(tmp_path, failing, choice):
-    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
-    write_program(tmp_path / ".ci/as-user", '"$@"')
-    write_program(tmp_path / "make", f'echo "output of $1"; [ "$1" != {failing} ]')
-    variables = {"PATH": f"{tmp_path}:/usr/bin:/bin", "HOME": str(tmp_path), "PYTHON": sys.executable}
-    done = subprocess.run(
-        tmp_path / ".ci/run", env=variables | choice, capture_output=True, text=True, timeout=100, check=False
-    )
+def test_ci_fails_when_a_step_fails_in_the_foreground_or_the_background(tmp_path, script, failing):
+    done = run_ci(tmp_path, script, make=f'case " $* " in *" {failing} "*) echo broken; exit 1;; esac')
     fails = failing != "nothing"
-    assert (done.returncode, f"output of {failing}\n" in done.stdout) == (fails, fails)
-    if choice and not fails:
-        assert done.stdout.count("output of hosts") == 1
-        assert done.stdout.index("output of hosts") < done.stdout.index("output of test-rest")
+    assert (done.returncode, "broken\n" in done.stdout, "FAILED" in done.stdout) == (fails, fails, fails)
+
+
+def test_the_nightly_checks_run_only_the_named_steps(tmp_path):
+    done = run_ci(tmp_path, "nightly", "simulated", "bench")
+    ran = re.findall(r"output of (.+)", done.stdout)
+    assert (done.returncode, sorted(ran)) == (0, ["bench-smoke", "install", "test-rest"])
+
+
+@pytest.mark.parametrize("script", ["run", "nightly"])
+def test_an_unknown_step_is_refused_before_anything_runs(tmp_path, script):
+    done = run_ci(tmp_path, script, "bench", "benhc")
+    assert (done.returncode, done.stdout, "unknown" in done.stderr) == (2, "", True)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_root_can_use_git_and_namespaces_in_the_checkout_of_another_user(tmp_path):
+    subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
+    os.chown(tmp_path, 1001, 1001)
+    tmp_path.chmod(0o750)
+    listing = shlex.join([*ISOLATED * can_isolate(), "ls", str(tmp_path)])
+    done = run_ci(tmp_path, "nightly", "bench", make=f"git status && {listing}")
+    assert done.returncode == 0, done.stderr
 
 
 def test_a_newcomer_gets_a_copy_of_the_checkout_and_only_the_variables_of_the_index(tmp_path):

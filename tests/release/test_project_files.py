@@ -100,6 +100,13 @@ def test_the_checks_are_those_of_ci_run_and_have_the_earlier_releases() -> None:
     )
 
 
+def test_a_scheduled_workflow_runs_the_nightly_checks() -> None:
+    nightly = read(GITHUB / "workflows" / "nightly.yml")
+    checkout, run = nightly["jobs"]["all"]["steps"]
+    assert nightly["on"]["schedule"]
+    assert (checkout["with"]["fetch-depth"], run["run"]) == ("0", "sudo .ci/nightly")
+
+
 def test_a_scheduled_workflow_tries_the_newest_dependencies() -> None:
     assert read(GITHUB / "workflows" / "newest.yml")["on"]["schedule"]
     first, *_, last = (line for where, line in lines() if where == "newest.yml:tests")
@@ -144,17 +151,17 @@ def test_a_release_is_checked_and_publishes_what_was_built() -> None:
     release = read(GITHUB / "workflows" / "release.yml")
     assert release["on"] == {"push": {"tags": ["v*"]}}
     publish = release["jobs"]["publish"]
-    assert publish["needs"] == "checks"
+    assert publish["needs"] == ["checks", "nightly"]
     assert publish["environment"]["name"] == "pypi"
-    checks = release["jobs"]["checks"]
-    assert checks["needs"] == "version"
-    assert (ROOT / checks["uses"]).is_file()
+    for checks in map(release["jobs"].get, publish["needs"]):
+        assert checks["needs"] == "version"
+        assert "workflow_call" in read(ROOT / checks["uses"])["on"]
     (taken,) = (step["with"] for step in publish["steps"] if "download-artifact" in step["uses"])
     (left,) = (step["with"] for _, step in steps() if "upload-artifact" in step.get("uses", ""))
     assert (taken["name"], taken["path"]) == (left["name"], left["path"])
 
 
-@pytest.mark.parametrize("workflow", ["checks.yml", "newest.yml"])
+@pytest.mark.parametrize("workflow", ["nightly.yml", "newest.yml"])
 def test_the_tests_run_with_every_supported_interpreter(workflow: str) -> None:
     matrix = read(GITHUB / "workflows" / workflow)["jobs"]["tests"]["strategy"]["matrix"]["python"]
     assert matrix == list(lock.PYTHONS)

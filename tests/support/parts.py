@@ -7,6 +7,7 @@ To write that list's section ``[slow]`` anew, run this on a quiet machine:
 """
 
 import argparse
+import json
 import re
 from collections import Counter, defaultdict
 from functools import cache
@@ -17,8 +18,9 @@ import pytest
 from .combinations import few
 from .processes import ROOT
 
-PARTS = EVERYDAY, SIMULATED, REAL = "everyday", "simulated", "real"
-"""The first is ``make test``. The tests of the second only compute, so they may run at a low priority."""
+PARTS = EVERYDAY, PROJECT, SIMULATED, REAL = "everyday", "project", "simulated", "real"
+"""The first is ``make test``. ``.ci/run`` adds the second, and ``.ci/nightly`` has the others. The simulated
+tests only compute, so they may run at a low priority."""
 LIST = ROOT / "tests" / "slow_cases.txt"
 UNCOVERED = pytest.StashKey()
 """The files of this run that test the library, but have no everyday case."""
@@ -66,6 +68,10 @@ def covers(section, case):
     return next((section[name] for name in names_of(case) if name in section), False)
 
 
+def tests_the_library(case):
+    return not (covers(SECTIONS["project"], case) or covers(SECTIONS["tools"], case))
+
+
 def find_stale(names, cases):
     """Return the names that cover nothing. Of a file without collected cases, only its existence counts."""
     known = {name for case in cases for name in names_of(case)}
@@ -87,6 +93,8 @@ def find_long(items, *, with_list):
 
 
 def part_of(item):
+    if covers(SECTIONS["project"], item.nodeid):
+        return PROJECT
     if covers(SECTIONS["tools"], item.nodeid):
         return REAL
     if not covers(SECTIONS["slow"], item.nodeid):
@@ -99,23 +107,53 @@ def part_of(item):
 def pytest_addoption(parser):
     parser.addoption("--part", action="append", choices=PARTS, help="run only this part; repeatable")
     parser.addoption("--with-long", action="store_true", help="also run [long] of tests/slow_cases.txt")
+    parser.addoption(
+        "--cases", type=Path, help="write each case with its markers and its part into this file"
+    )
+
+
+class CaseList:
+    """Writes the file of ``--cases``. A file that skips itself counts as one case."""
+
+    def __init__(self, file):
+        self._file, self._skipped = file, []
+
+    def pytest_collectreport(self, report):
+        if report.skipped:
+            self._skipped.append((report.nodeid, [], None))
+
+    def pytest_collection_finish(self, session):
+        cases = [
+            (one.nodeid, [mark.name for mark in one.iter_markers()], part_of(one)) for one in session.items
+        ]
+        self._file.write_text(json.dumps(cases + self._skipped))
+
+
+def pytest_configure(config):
+    if file := config.getoption("cases"):
+        config.pluginmanager.register(CaseList(file))
 
 
 def pytest_ignore_collect(collection_path, config):
-    """Do not import the tests of tools where none of them would run."""
-    if REAL not in (config.getoption("part") or PARTS):
-        return any(collection_path == ROOT / folder for folder in SECTIONS["tools"]) or None
-    return None
+    """Do not import a file of which no test would run."""
+    if not (chosen := config.getoption("part")) or not collection_path.match("test_*.py"):
+        return None
+    file = collection_path.relative_to(config.rootpath).as_posix()
+    if covers(SECTIONS["project"], file):
+        return PROJECT not in chosen or None
+    possible = {REAL} if covers(SECTIONS["tools"], file) else {EVERYDAY, SIMULATED, REAL}
+    return possible.isdisjoint(chosen) or None
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config, items):
-    config.stash[STALE] = find_stale([*SECTIONS["long"], *SECTIONS["tools"]], [one.nodeid for one in items])
+    handwritten = [*SECTIONS["long"], *SECTIONS["project"], *SECTIONS["tools"]]
+    config.stash[STALE] = find_stale(handwritten, [one.nodeid for one in items])
     for item in find_long(items, with_list=not config.getoption("with_long")):
         item.add_marker("verify")
     yield  # pytest selects by marker and keyword
     parts = {item: part_of(item) for item in items}
-    files = {item.path for item in items if not covers(SECTIONS["tools"], item.nodeid)}
+    files = {item.path for item in items if tests_the_library(item.nodeid)}
     config.stash[UNCOVERED] = files - {item.path for item in items if parts[item] == EVERYDAY}
     if chosen := config.getoption("part"):
         config.hook.pytest_deselected(items=[item for item in items if parts[item] not in chosen])
@@ -144,7 +182,7 @@ def propose(log):
     """Yield the lines of the list, from the durations in the output of pytest."""
     files = defaultdict(lambda: defaultdict(Counter))
     for seconds, case in re.findall(r"^([\d.]+)s (?:setup|call|teardown) +(.+)$", log, re.MULTILINE):
-        if not (case.startswith(ALWAYS) or covers(SECTIONS["tools"], case)):
+        if tests_the_library(case) and not case.startswith(ALWAYS):
             _, test, file, *_ = names_of(case)
             files[file][test][case] += float(seconds)
     for _, tests in sorted(files.items()):

@@ -43,7 +43,11 @@ def test_a_lost_folder_file_test_or_case_is_stale():
 
 def test_the_parts_together_run_each_test_once():
     def collect(*options):
-        paths = ("tests/consensus/test_reduction.py", "tests/release/test_make.py")
+        paths = (
+            "tests/consensus/test_reduction.py",
+            "tests/release/test_make.py",
+            "tests/compat/test_ledger.py",
+        )
         done = run_python("-m", "pytest", "--collect-only", "--quiet", *options, *paths, cwd=ROOT)
         return [line for line in done.stdout.splitlines() if "::" in line]
 
