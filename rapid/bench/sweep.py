@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import pairwise, product
-from math import inf
+from itertools import product
 from typing import Any
 
 from rapid.agent.values import KINDS, field_name, read_setting, suggest
@@ -19,8 +18,6 @@ Changes = Mapping[str, Any]
 """Values of settings, by name."""
 _EXAMPLE = "k=5,10,15 or, for settings that change together, k/h/l=5/4/2,10/9/3"
 _AMOUNT = re.compile(r"(\d+\.?\d*|\.\d+)\s*([^\W\d]*)")
-_NEAR, _FAR = 10, 50
-"""The factors between neighbours in a sweep that are usual, and that suggest a missing unit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,10 +43,7 @@ def name_deviation(label: str, changes: Changes, defaults: Changes) -> str:
 
 
 def parse_axis(text: str, warn: Callable[[str], None] = lambda _: None) -> list[Changes]:
-    """Return the alternatives in one ``--vary``. Raises ValueError, which names the cause.
-
-    Values with two readings are refused if the literal one is implausible, and otherwise cause a warning.
-    """
+    """Return the alternatives in one ``--vary``. Raises ValueError, which names the cause."""
     left, equals, right = text.partition("=")
     if not equals or "=" in right:
         raise ValueError(f"{text!r}: expected {_EXAMPLE}; repeat --vary for further settings")
@@ -65,59 +59,18 @@ def parse_axis(text: str, warn: Callable[[str], None] = lambda _: None) -> list[
         axis.append({name: read_setting(name, value) for name, value in zip(names, values, strict=True)})
     for place, name in enumerate(names):
         column = [item.split("/")[place].strip() for item in right.split(",")]
-        if len(names) == 1:  # otherwise a stray comma leaves a value missing
-            _check_commas(name, column, warn)
-        if KINDS[name] is not int:
-            _check_units(name, column, warn)
+        if KINDS[name] is not int and _mixes_units(column):
+            warn(
+                f"--vary {name}={','.join(column)}: a number without a unit means seconds; "
+                "give each value its unit"
+            )
     return axis
 
 
-def _check_commas(name: str, values: Sequence[str], warn: Callable[[str], None]) -> None:
-    """Look for a comma within a number, as in ``0,05`` and ``1,000``."""
-    is_time = KINDS[name] is not int
-    for first, second in pairwise(values):
-        if not first.isdecimal() or not (digits := re.fullmatch(r"(\d+)\D*", second)):
-            continue
-        problem = f"{name}={first},{second} lists two values; write a single number without a comma"
-        is_padded = len(first) == len(digits[1])  # as by seq -w
-        if re.fullmatch(r"0\d+" if is_time else r"0\d\d", digits[1]) and not is_padded:
-            raise ValueError(f"{problem}, or two without a leading zero")
-        if is_time and first == "0" and second.isdecimal():
-            warn(f"--vary {problem}, as in 0.{second}")
-
-
-def _check_units(name: str, values: Sequence[str], warn: Callable[[str], None]) -> None:
-    """Look for numbers that may be meant to share the unit of another value, as in ``50,200ms``."""
-    matches = filter(None, map(_AMOUNT.fullmatch, values))
-    amounts = [(float(one[1]), one[2]) for one in matches if 0 < float(one[1]) < inf]
-    bare = [number for number, unit in amounts if not unit]
-    scaled = [(number, parse_seconds(f"1{unit}")) for number, unit in amounts if unit]
-    if not bare or all(scale == 1 for _, scale in scaled):
-        return
-    as_seconds = _measure_gap(bare, [number * scale for number, scale in scaled])
-    as_shared = _measure_gap(bare, [number for number, _ in scaled])
-    problem = f"{name}={','.join(values)}: a number without a unit means seconds; give each value its unit"
-    if as_seconds >= _FAR and as_shared <= _NEAR and not _suggests_seconds(name, amounts):
-        raise ValueError(problem)
-    warn(f"--vary {problem}")
-
-
-def _suggests_seconds(name: str, amounts: Sequence[tuple[float, str]]) -> bool:
-    """Return whether the default or the order, as in ``10ms,1``, shows that bare numbers mean seconds."""
-    default = getattr(Settings.lan(), name)
-    bare = [number for number, unit in amounts if not unit]
-    seconds = [number * parse_seconds(f"1{unit or 's'}") for number, unit in amounts]
-    rises_only_so = _rises(seconds) and not _rises(number for number, _ in amounts)
-    return default in bare or (rises_only_so and max(bare) < _FAR * (default or inf))
-
-
-def _rises(numbers: Iterable[float]) -> bool:
-    return all(first < second for first, second in pairwise(numbers))
-
-
-def _measure_gap(some: Sequence[float], others: Sequence[float]) -> float:
-    """Return the smallest factor between two groups of positive numbers."""
-    return min(max(pair) / min(pair) for pair in product(some, others))
+def _mixes_units(values: Sequence[str]) -> bool:
+    """Return whether a number without a unit accompanies another unit than seconds, as in ``50,200ms``."""
+    units = {one[2] for one in map(_AMOUNT.fullmatch, values) if one and float(one[1])}
+    return "" in units and any(parse_seconds(f"1{unit}") != 1 for unit in units - {""})
 
 
 def combine(axes: Sequence[Sequence[Changes]]) -> list[Variant]:

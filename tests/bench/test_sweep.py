@@ -63,12 +63,6 @@ def test_each_combination_has_one_label(axes, labels):
         ("--vary probe_timout=1", ["probe_timeout"]),
         ("--vary k/h=5", ["k/h"]),
         ("--vary k=5.5", ["5.5"]),
-        ("--vary gossip_interval=50,200ms", ["50,200ms", "unit"]),
-        ("--vary gossip_interval=200ms,10,50", ["unit"]),
-        ("--vary k/join_timeout=5/1,10/2m", ["join_timeout=1,2m"]),
-        ("--vary gossip_interval=0,05", ["0,05", "comma"]),
-        ("--vary lease=1,05s", ["comma"]),
-        ("--vary view_history=1,024", ["comma"]),
         ("--set k=5", ["--vary k=5"]),
         ("--spread 3", ["--spread", "crash"]),
         ("--spread inf", ["--spread"]),
@@ -101,7 +95,9 @@ def test_a_mistake_is_named_before_anything_runs(arguments, named_in_error, tmp_
         ("probe_timeout=50ms,5", [0.05, 5], True),
         ("busy_timeout=0,5,5m", [0, 5, 300], True),
         ("lease=500ms,1,60", [0.5, 1, 60], True),
-        ("busy_timeout=0,5", [0, 5], True),
+        ("gossip_interval=50,200ms", [50, 0.2], True),
+        ("busy_timeout=0,5", [0, 5], False),
+        ("view_history=1,024", [1, 24], False),
         ("gossip_interval=0,200ms", [0, 0.2], False),
         ("gossip_interval=50s,200ms", [50, 0.2], False),
         ("join_timeout=inf,2m", [float("inf"), 120], False),
@@ -110,7 +106,7 @@ def test_a_mistake_is_named_before_anything_runs(arguments, named_in_error, tmp_
         ("view_history=64,128", [64, 128], False),
     ],
 )
-def test_plausible_values_keep_their_meaning(text, values, warns):
+def test_values_have_their_literal_meaning(text, values, warns):
     warnings = []
     assert [value for one in sweep.parse_axis(text, warnings.append) for value in one.values()] == values
     assert bool(warnings) is warns
