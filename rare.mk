@@ -41,7 +41,7 @@ OPENSSH := $(abspath $(SERVERS))/openssh
 .PHONY: verify availability availability-tables coverage mutants fuzz failover web network many-hosts kubernetes prometheus postgres
 .PHONY: windows macos wine
 .PHONY: verify-cases verify-properties linearizability tooz torchrun-handler kubernetes-servers prometheus-servers
-.PHONY: worlds worlds-protocol worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers worlds-status
+.PHONY: worlds worlds-protocol worlds-status
 .PHONY: bench-smoke paper service-discovery datastore exclusive bench-locks torchrun
 .PHONY: long-checks package check-package other-python compat neighbours hosts
 
@@ -151,14 +151,12 @@ torchrun-handler: $(PYTORCH)/.installed
 worlds: $(VENV)/.installed-dev
 	$(RUN_WORLDS) $(KIND) $(OPTIONS)
 
-# the same by name; `rapid simulate` has further options for the protocol
-worlds-members worlds-crossed worlds-locks worlds-leases worlds-containers: $(VENV)/.installed-dev
-	$(RUN_WORLDS) $(@:worlds-%=%) $(OPTIONS)
-
+## the two kinds of worlds for `rapid status`
 worlds-status: $(VENV)/.installed-dev
 	$(RUN_WORLDS) planned $(OPTIONS)
 	$(RUN_WORLDS) faulty $(OPTIONS)
 
+## the worlds of the protocol, with the options of `rapid simulate`
 worlds-protocol: $(VENV)/.installed-dev
 	$(BIN)/rapid simulate $(WORLD_SEEDS) --jobs $(JOBS) $(OPTIONS)
 
@@ -250,7 +248,7 @@ neighbours: $(VENV)/.installed-dev $(VENV)/.uv
 
 ## a member under the newest gevent, freezegun, uWSGI and other tools that patch or embed Python
 hosts: $(VENV)/.installed-dev $(VENV)/.uv
-	$(BIN)/python -m tests.hosts $(OPTIONS) $(PYTEST_FLAGS)
+	$(BIN)/python -m tests.neighbours --only hosts $(OPTIONS) $(PYTEST_FLAGS)
 
 # OPTIONS=--brief runs the part that .ci/nightly takes; both need root, or the right to create user namespaces
 ## the portable tests with a Windows CPython under Wine; needs Debian on x86-64, and micromamba or conda

@@ -18,7 +18,7 @@ from rapid import __version__
 from rapid.cli import COMMANDS
 from tests.support.processes import run_command
 
-from .blocks import PAGES, ROOT, Block, commands
+from .blocks import PAGES, READMES, ROOT, Block, commands
 
 CONFIGURATION = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 PROJECT = CONFIGURATION["project"]
@@ -133,6 +133,16 @@ def _python(arguments: list[str]) -> None:
 def _is_in_a_page(name: str) -> bool:
     """A program that the reader has just written: the page says under which name."""
     return any(re.search(rf"`{re.escape(name)}`", page.read_text(encoding="utf-8")) for page in PAGES)
+
+
+def test_each_make_target_in_the_text_of_a_page_exists() -> None:
+    text = "".join(
+        page.read_text(encoding="utf-8") for page in (*PAGES, *READMES) if page.name != "CHANGELOG.md"
+    )
+    makefile = "".join((ROOT / name).read_text(encoding="utf-8") for name in ("Makefile", "rare.mk"))
+    named = set(" ".join(re.findall(r"`make((?: [a-z][a-z-]*)+)", text)).split())
+    assert "worlds" in named
+    assert named - set(re.findall(r"(?m)^([a-z-]+):", makefile)) == set()
 
 
 def test_the_check_finds_the_commands_of_the_pages() -> None:

@@ -1,4 +1,4 @@
-"""No lifecycle needs an operator, and no shard has two owners. ``make worlds-containers`` runs more."""
+"""No lifecycle needs an operator, and no shard has two owners. ``make worlds`` runs more."""
 
 import pytest
 

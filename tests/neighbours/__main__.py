@@ -1,4 +1,4 @@
-"""Install the wheel and the newest release of each neighbour in an environment, and run the checks."""
+"""Install the wheel and the newest release of each neighbour or host, and run the checks."""
 
 import argparse
 import re
@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.compat.tool import ROOT, uv
 from tests.platforms.isolation import unshare
 
-from .catalogue import ENVIRONMENTS, TOOLS
+from .catalogue import CATALOGUE, ENVIRONMENTS, TOOLS
 
 # only loopback, no host name to look up, and no process that outlives the checks
 ISOLATED = [
@@ -27,20 +27,11 @@ def run_uv(*arguments):
 
 
 def install(name, wheel):
-    neighbour, folder = TOOLS[name], ENVIRONMENTS / name
+    neighbour, folder = CATALOGUE[name], ENVIRONMENTS / name
     packages = neighbour.packages.split()
     run_uv("venv", "--clear", "--python", sys.executable, folder)
-    run_uv(
-        "pip",
-        "install",
-        "--python",
-        folder,
-        "--upgrade",
-        f"{wheel}[fastapi]",
-        "uvicorn",
-        "websockets",
-        *packages,
-    )
+    wanted = [f"{wheel}[{neighbour.extra}]", "uvicorn", "websockets", *packages]
+    run_uv("pip", "install", "--python", folder, "--upgrade", *wanted)
     if neighbour.at_start:
         (next(folder.glob("lib/*/site-packages")) / "neighbour.pth").write_text(neighbour.at_start)
     shown = run_uv("pip", "show", "--python", folder, re.split(r"[<[]", packages[0])[0])
@@ -56,7 +47,7 @@ def can_isolate():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, epilog="Other arguments go to pytest.")
-    parser.add_argument("--only", nargs="+", choices=TOOLS, default=list(TOOLS))
+    parser.add_argument("--only", nargs="+", choices=CATALOGUE, default=list(TOOLS))
     parser.add_argument("--wheel", type=Path, help="try this wheel in place of the checkout")
     parser.add_argument("--installed", action="store_true", help="use the environments of the last run")
     options, for_pytest = parser.parse_known_args()
@@ -66,7 +57,7 @@ def main():
                 run_uv("build", "--wheel", "--out-dir", folder)
             for name in options.only:
                 install(name, (options.wheel or next(Path(folder).glob("*.whl"))).resolve())
-    files = ("tests/neighbours/checks.py", "tests/neighbours/recipes.py")
+    files = sorted({file for name in options.only for file in CATALOGUE[name].checks})
     command = [sys.executable, "-m", "pytest", *files, "--verbose", *for_pytest]
     if can_isolate():
         command = [*ISOLATED, *command]

@@ -1,5 +1,6 @@
 """The neighbours, and the settings that keep each of them on loopback."""
 
+import os
 from dataclasses import dataclass, field
 
 from tests.support.processes import ROOT
@@ -25,6 +26,9 @@ class Neighbour:
     """Whether it keeps objects for all code that runs, with or without a member."""
     follows_requests: bool = False
     """Whether ShardMiddleware continues its traces on the owner."""
+    checks: tuple[str, ...] = ("tests/neighbours/checks.py", "tests/neighbours/recipes.py")
+    """The files with its tests."""
+    extra: str = "fastapi"
 
 
 BOTH = ("Threaded", "Async")
@@ -113,4 +117,18 @@ TOOLS = NEIGHBOURS | {
     ),
     "trio": Neighbour("trio"),
 }
-"""All environments. Only recipes.py uses the added ones."""
+"""The environments of ``make neighbours``. Only recipes.py uses the added ones."""
+
+HOSTS = Neighbour(
+    "gevent eventlet gunicorn uvloop freezegun time-machine sentry-sdk coverage debugpy ipykernel flask django "
+    "fastapi pyuwsgi",  # the last is uWSGI's own build as a wheel, which needs no compiler
+    checks=tuple(sorted(map(str, (ROOT / "tests/hosts").glob("check_*.py")))),
+    extra="kubernetes",
+)
+"""The one environment of ``make hosts``."""
+CATALOGUE = TOOLS | {"hosts": HOSTS}
+
+
+def make_variables(name, home):
+    """Return the variables of a program. It inherits none: a developer's may name a real collector."""
+    return {"PATH": f"{ENVIRONMENTS / name}/bin:{os.defpath}", "HOME": str(home), "PYTHONFAULTHANDLER": "1"}

@@ -19,7 +19,7 @@ from tests.docs.blocks import python
 from tests.support.processes import ROOT, Programs
 from tests.support.waiting import WITHIN, wait_until
 
-from .catalogue import ENVIRONMENTS, NEIGHBOURS, PROGRAMS
+from .catalogue import NEIGHBOURS, PROGRAMS, make_variables
 from .collector import collecting
 
 CALLS = 500
@@ -53,9 +53,7 @@ def collector(tmp_path):
 def start(name, when, collector, tmp_path):
     """Starts a program under the neighbour, and waits for its first line."""
     neighbour = NEIGHBOURS[name]
-    # nothing is inherited: a developer's variables may name a real collector
-    variables = {"PATH": f"{ENVIRONMENTS / name}/bin:{os.defpath}", "HOME": str(tmp_path), "NEIGHBOUR": name}
-    variables["PYTHONFAULTHANDLER"] = "1"
+    variables = make_variables(name, tmp_path) | {"NEIGHBOUR": name}
     variables |= {key: value.format(**collector.addresses) for key, value in neighbour.variables.items()}
     launcher = (when == "first" and neighbour.launcher.split()) or ["python", PROGRAMS / "launch.py", when]
 

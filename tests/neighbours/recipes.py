@@ -12,7 +12,7 @@ from tests.docs.page_runner import PageRunner
 from tests.support.processes import Programs
 from tests.support.waiting import WITHIN, wait_until
 
-from .catalogue import ENVIRONMENTS, PROGRAMS
+from .catalogue import PROGRAMS, make_variables
 
 PAGE = ROOT / "docs" / "applications.md"
 CUT_OFF = "ASGI callable returned without completing response."
@@ -27,8 +27,7 @@ def start(tmp_path):
     def start(name, *arguments, **more):
         if name not in os.environ["NEIGHBOURS"].split():
             pytest.skip(f"{name} was not chosen")
-        variables = {"PATH": f"{ENVIRONMENTS / name}/bin:{os.defpath}", "HOME": str(tmp_path)}
-        return programs.start("python", *arguments, env=variables | more)
+        return programs.start("python", *arguments, env=make_variables(name, tmp_path) | more)
 
     with closing(Programs(tmp_path)) as programs:
         yield start

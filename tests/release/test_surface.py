@@ -32,7 +32,9 @@ SLOW = ("locks and schedules", "studies")
 
 
 def recorded(kind):
-    return {line for surface in RELEASES.values() for line in surface.get(kind, ())}
+    lines = {line for surface in RELEASES.values() for line in surface.get(kind, ())}
+    # up to 0.7.0 the records list the targets of make, which the promise does not cover
+    return {line for line in lines if not (kind == "checkout" and line.startswith("make "))}
 
 
 def lost(kind):

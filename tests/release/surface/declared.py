@@ -3,7 +3,6 @@
 import argparse
 import ast
 import dataclasses
-import re
 import tomllib
 from collections.abc import Callable
 from pathlib import Path
@@ -55,14 +54,8 @@ def configuration():
 
 
 def checkout():
-    """Return the dependency groups and the targets of the Makefile, which the manual's commands name."""
-    root = Path(rapid.__file__).parents[1]
-    makefile = "".join(file.read_text() for file in (root / "Makefile", *root.glob("*.mk")))
-    targets = " ".join(re.findall(r"^([a-z][a-z -]*):", makefile, re.MULTILINE)).split()
-    return {
-        *(f"group {name}" for name in _read_project()["dependency-groups"]),
-        *(f"make {name}" for name in targets),
-    }
+    """Return the dependency groups, which the manual's commands name."""
+    return {f"group {name}" for name in _read_project()["dependency-groups"]}
 
 
 def _read_project():
