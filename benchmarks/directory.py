@@ -82,6 +82,7 @@ async def measure(tree: Path, kind: str) -> tuple[float, float]:
 
 def main() -> None:
     from benchmarks.output import Result, record  # a worker sees only the library of its tree
+    from tests.compat.tool import unpack
 
     def compare() -> Iterator[Result]:
         for kind in ("lock", "singleton"):
@@ -98,9 +99,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3, help="the table has their medians (default: 3)")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as release:
-        archive = subprocess.check_output(["git", "archive", options.release, "rapid"], cwd=ROOT)
-        subprocess.run(["tar", "x", "-C", release], input=archive, check=True)
-        trees = {"rapid": ROOT, "release": Path(release)}
+        trees = {"rapid": ROOT, "release": unpack(options.release, Path(release), "rapid")}
         record(compare())
 
 

@@ -39,12 +39,12 @@ def uv(*arguments: str, given: str | None = None) -> subprocess.CompletedProcess
     )
 
 
-def unpack(commit: str, folder: Path | None = None) -> Path:
-    """Write the files of a commit into a folder of their own, and return it."""
+def unpack(commit: str, folder: Path | None = None, *paths: str) -> Path:
+    """Write the files of a commit, or only these paths, into a folder of their own, and return it."""
     source = folder or BUILD / f"source-{commit}"
     shutil.rmtree(source, ignore_errors=True)
     source.mkdir(parents=True)
-    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
+    archive = subprocess.run(["git", "archive", commit, *paths], cwd=ROOT, capture_output=True, check=False)
     if archive.returncode != 0:
         raise SystemExit(f"this clone has no commit {commit}: fetch the whole history")
     subprocess.run(["tar", "x", "-C", str(source)], input=archive.stdout, check=True)

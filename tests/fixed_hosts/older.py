@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import atexit
 import importlib
-import io
 import re
 import shutil
-import subprocess
 import sys
-import tarfile
 import tempfile
 from dataclasses import replace
 from functools import cache
@@ -18,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from rapid.overlay.member import LEVEL_0_5, LEVEL_0_6
+from tests.compat.tool import unpack
 
 RELEASES = {"0.5.0": ("c6afac46", LEVEL_0_5), "0.6.0": ("e1b5e717", LEVEL_0_6)}
 COPIED = ("protocol", "detection")
@@ -36,18 +34,14 @@ def make_node(me, rng, options, release="0.5.0", **arguments):
 
 @cache
 def _load(commit):
-    package, command = f"rapid_{commit}", ["git", "archive", f"{commit}:rapid", *COPIED]
-    root = Path(__file__).parents[2]
-    if not shutil.which("git") or (done := subprocess.run(command, cwd=root, capture_output=True)).returncode:
-        pytest.skip("needs the repository's history")
-    folder = Path(tempfile.mkdtemp())
+    package, folder = f"rapid_{commit}", Path(tempfile.mkdtemp())
     atexit.register(shutil.rmtree, folder)
+    try:
+        unpack(f"{commit}:rapid", folder / package, *COPIED)
+    except (SystemExit, FileNotFoundError):
+        pytest.skip("needs git and the repository's history")
     imports = re.compile(rf"from rapid\.(?!(?:{'|'.join(SHARED)}) )(?={'|'.join(COPIED)})")
-    with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
-        for entry in filter(tarfile.TarInfo.isfile, archive):
-            path = folder / package / entry.name
-            path.parent.mkdir(parents=True, exist_ok=True)
-            source = archive.extractfile(entry).read().decode()
-            path.write_text(imports.sub(f"from {package}.", source), encoding="utf-8")
+    for path in folder.rglob("*.py"):
+        path.write_text(imports.sub(f"from {package}.", path.read_text(encoding="utf-8")), encoding="utf-8")
     sys.path.append(str(folder))
     return importlib.import_module(f"{package}.protocol.node").Node

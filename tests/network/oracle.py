@@ -12,6 +12,8 @@ from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
+from tests.support.intervals import find_overlapping
+
 HEALING = 10.0
 
 
@@ -65,13 +67,11 @@ def find_terms(entries):
 
 
 def find_overlaps(entries):
-    found = []
-    for terms in find_terms(entries).values():
-        running = []
-        for term in terms:
-            running = [other for other in running if other.last >= term.first]
-            found += [Overlap(other, term, term.first, min(other.last, term.last)) for other in running]
-            running.append(term)
+    found = [
+        Overlap(earlier, later, later.first, min(earlier.last, later.last))
+        for terms in find_terms(entries).values()
+        for earlier, later in find_overlapping(terms, lambda term: (term.first, term.last))
+    ]
     return sorted(found, key=lambda overlap: overlap.begin)
 
 

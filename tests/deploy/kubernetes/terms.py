@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import combinations
 from math import inf
 from typing import NamedTuple
 
 from rapid import FencingToken
+from tests.support.intervals import find_overlapping
 
 
 class Term(NamedTuple):
@@ -39,8 +39,5 @@ def read_terms(pod: str, log: str, exits: Sequence[float]) -> Iterator[Term]:
 
 def overlaps(terms: Iterable[Term]) -> list[tuple[Term, Term]]:
     """Return the pairs of terms that worked on one shard at the same time, whatever their cluster ids."""
-    return [
-        (one, other)
-        for one, other in combinations(terms, 2)
-        if one.shard == other.shard and one.begin < other.end and other.begin < one.end
-    ]
+    pairs = find_overlapping(terms, lambda term: (term.begin, term.end))
+    return [(one, other) for one, other in pairs if one.shard == other.shard]
