@@ -136,9 +136,8 @@ def _is_in_a_page(name: str) -> bool:
 
 
 def test_each_make_target_in_the_text_of_a_page_exists() -> None:
-    text = "".join(
-        page.read_text(encoding="utf-8") for page in (*PAGES, *READMES) if page.name != "CHANGELOG.md"
-    )
+    pages = [page for page in (*PAGES, *READMES) if page.name != "CHANGELOG.md"]
+    text = "".join(page.read_text(encoding="utf-8") for page in pages)
     makefile = "".join((ROOT / name).read_text(encoding="utf-8") for name in ("Makefile", "rare.mk"))
     named = set(" ".join(re.findall(r"`make((?: [a-z][a-z-]*)+)", text)).split())
     assert "worlds" in named

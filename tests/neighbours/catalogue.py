@@ -120,8 +120,8 @@ TOOLS = NEIGHBOURS | {
 """The environments of ``make neighbours``. Only recipes.py uses the added ones."""
 
 HOSTS = Neighbour(
-    "gevent eventlet gunicorn uvloop freezegun time-machine sentry-sdk coverage debugpy ipykernel flask django "
-    "fastapi pyuwsgi",  # the last is uWSGI's own build as a wheel, which needs no compiler
+    "gevent eventlet gunicorn uvloop freezegun time-machine sentry-sdk coverage debugpy ipykernel flask "
+    "django fastapi pyuwsgi",  # the last is uWSGI's own build as a wheel, which needs no compiler
     checks=tuple(sorted(map(str, (ROOT / "tests/hosts").glob("check_*.py")))),
     extra="kubernetes",
 )
