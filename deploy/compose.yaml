@@ -12,5 +12,7 @@ services:
       CLUSTER_NAME: shop
       RAPID_SECRET: ${RAPID_SECRET:?give all replicas one secret, such as the output of openssl rand -hex 32}
     restart: always
+    # a leave can take 20 s, and Docker's default is 10 s
+    stop_grace_period: 30s
     read_only: true
     cap_drop: [ALL]

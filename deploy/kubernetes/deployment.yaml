@@ -52,7 +52,8 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: shop}
     spec:
-      terminationGracePeriodSeconds: 30
+      # enough for preStop (5 s), open requests (10 s) and the longest leave (20 s)
+      terminationGracePeriodSeconds: 45
       serviceAccountName: shop
       enableServiceLinks: false
       # A pod that was unready when its node was lost stays listed until it is evicted, by default after 300 s.

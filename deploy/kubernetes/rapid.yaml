@@ -36,7 +36,8 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: rapid, rapid.example/member: "true"}
     spec:
-      terminationGracePeriodSeconds: 20
+      # a leave can take 20 s
+      terminationGracePeriodSeconds: 25
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
@@ -172,7 +173,7 @@ spec:
       labels: {app.kubernetes.io/name: application, rapid.example/member: "true"}
     spec:
       # enough for preStop, open requests, the hand-off of shards and the leave
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 40
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:

@@ -325,6 +325,19 @@ def test_the_unit_has_a_writable_directory_for_the_state_file() -> None:
     assert Path(path).parent == Path("/var/lib", _section(_unit(), "Service")["StateDirectory"])
 
 
+def test_each_container_has_the_time_to_leave() -> None:
+    longest = 4 * Settings.lan().leave_timeout
+    for service in yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"].values():
+        assert int(service["stop_grace_period"].removesuffix("s")) > longest
+    for file in (DEPLOY / "kubernetes").glob("*.yaml"):
+        for spec in specs(list(yaml.safe_load_all(file.read_text())), "Deployment", "StatefulSet"):
+            pod = spec["template"]["spec"]
+            (container,) = pod["containers"]
+            hook = container["lifecycle"]["preStop"]["exec"]["command"][1] if "lifecycle" in container else 0
+            requests = re.findall(r"graceful-shutdown=(\d+)", str(container))
+            assert pod["terminationGracePeriodSeconds"] > sum(map(int, [hook, *requests])) + longest, file
+
+
 def test_the_unit_has_the_time_to_leave() -> None:
     service = _section(_unit(), "Service")
     assert int(service["TimeoutStopSec"].removesuffix("s")) > 4 * Settings.lan().leave_timeout
