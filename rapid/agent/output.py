@@ -15,6 +15,7 @@ from typing import Self
 from rapid.agent.printable import printable
 from rapid.agent.reports import Report, now
 from rapid.concurrency.threads import Thread, start_thread
+from rapid.system.processes import is_broken_pipe
 
 LIMIT = 1 << 20
 """The maximum size of the buffer in bytes. Further lines are dropped and counted."""
@@ -156,7 +157,7 @@ class LineWriter:
             self._stats[f"writes_failed:{self._reason}"] += 1
             self.problem = error
             self._is_partly_written = self._is_partly_written or written > 0
-            if self._is_partly_written and isinstance(error, BrokenPipeError):
+            if self._is_partly_written and is_broken_pipe(error):
                 # the reader of the first part has exited, and the next reader must not get the rest
                 self._stats[f"lines_dropped:{self._reason}"] += 1
                 self._replace_first(b"\n" + self._missing_line(1))

@@ -10,6 +10,8 @@ from importlib.util import find_spec
 from types import TracebackType
 from typing import TYPE_CHECKING, Self, TextIO, TypeVar
 
+from rapid.system.processes import is_broken_pipe
+
 if TYPE_CHECKING:
     from rich.progress import Progress as Bars
 
@@ -22,7 +24,9 @@ def show(text: str, stream: TextIO) -> None:
     """Print a line. If the reader has exited, discard further output, since the results go to a file."""
     try:
         print(text, file=stream, flush=True)
-    except BrokenPipeError:
+    except OSError as problem:
+        if not is_broken_pipe(problem):
+            raise
         with open(os.devnull, "w") as nowhere:
             os.dup2(nowhere.fileno(), stream.fileno())
         if stream is sys.stdout:

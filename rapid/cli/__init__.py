@@ -17,6 +17,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, NoReturn, TextIO
 
 from rapid import __version__, deprecated
+from rapid.system.processes import is_broken_pipe
 
 if TYPE_CHECKING:
     # commands are imported by name at run time: tools that build a single-file program need these statements
@@ -105,15 +106,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
             raise
         _flush()
         return status
-    except BrokenPipeError:
-        _discard_output()
-        return 1
     except KeyboardInterrupt:
         # output that nobody reads must not delay the exit
         if not _is_taken(sys.stdout):
             _discard_output(flush=False)
         return 130
     except OSError as problem:
+        if is_broken_pipe(problem):
+            _discard_output()
+            return 1
         if problem.errno not in UNWRITABLE:
             raise
         _discard_output()

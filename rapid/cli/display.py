@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from rapid.agent.fleet import AgentProcess
 from rapid.agent.output import FLUSH, LineWriter
 from rapid.agent.printable import printable
+from rapid.system.processes import is_broken_pipe
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -80,8 +81,8 @@ class Lines(Display):
             self._print(f"  version {newest}, size {len(have)}: seen by all")
 
     def _print(self, text: str) -> None:
-        if isinstance(self._out.problem, BrokenPipeError):
-            raise self._out.problem
+        if (problem := self._out.problem) is not None and is_broken_pipe(problem):
+            raise problem
         self._out.write(f"{time.monotonic() - self._begun:8.3f}  {printable(text)}")
 
     def __exit__(self, *_: object) -> None:

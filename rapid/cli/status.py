@@ -21,13 +21,13 @@ from rapid.agent.table import BOLD, styled, table
 from rapid.errors import EndpointError, RapidError, SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.parsing import parse_address, parse_duration, split_list
+from rapid.system import SLOWEST_REFUSAL
 
 if TYPE_CHECKING:
     from rapid.agent.diagnosis import Finding
     from rapid.agent.inquiry import Answer, Report
     from rapid.transport.tls import TLS
 
-TIMEOUT = 2.0
 CELL = 60
 """The most characters in a cell of the table. The findings and the JSON have the rest."""
 HEADERS = ["MEMBER", "CLUSTER", "VIEW", "STATE", "RELEASE", "WORK", "CANNOT REACH", "REFUSES", "REASON"]
@@ -74,9 +74,9 @@ def configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--timeout",
         type=_seconds,
-        default=TIMEOUT,
+        default=SLOWEST_REFUSAL,
         metavar="SECONDS",
-        help="how long to wait for each member (default: 2)",
+        help="how long to wait for each member; Windows takes 2 s to report a closed port (default: 3)",
     )
     parser.add_argument(
         "--stuck-after",

@@ -22,6 +22,7 @@ from rapid.simulation.studies.costs import Cost, CostStudy
 from rapid.simulation.studies.growth import Bootstrap, GrowthStudy, exponents
 from rapid.simulation.studies.load import Load, LoadStudy
 from rapid.simulation.studies.spectrum import PAPER_BOUND, Spectrum, SpectrumStudy
+from rapid.system.processes import is_broken_pipe
 
 Part = TypeVar("Part")
 Measured = TypeVar("Measured")
@@ -77,9 +78,9 @@ def run(args: argparse.Namespace) -> int:
         print(_as_json(study, rows) if args.json else command.table(study, rows), flush=True)
         if args.plot is not None:
             command.plot(rows, args.plot)
-    except BrokenPipeError:
-        raise
     except (RapidError, OSError) as problem:
+        if is_broken_pipe(problem):
+            raise
         print(f"rapid simulate {args.study}: {problem}", file=sys.stderr)
         return 2 if isinstance(problem, ScenarioError) else 1
     return 0

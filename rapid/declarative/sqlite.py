@@ -10,6 +10,7 @@ from typing import Any
 
 from rapid.declarative.database import OPEN_TRANSACTION, Database, ForeignKey, Table, quoted
 from rapid.errors import StateError
+from rapid.system.files import format_sqlite_uri
 
 
 class SQLite(Database):
@@ -101,4 +102,5 @@ class SQLite(Database):
 
 def open_file(path: str) -> sqlite3.Connection:
     """Open a SQLite file read-only. Other processes may write it meanwhile."""
-    return sqlite3.connect(f"{Path(path).absolute().as_uri()}?mode=ro", uri=True, isolation_level=None)
+    uri = format_sqlite_uri(Path(path).absolute())
+    return sqlite3.connect(f"{uri}?mode=ro", uri=True, isolation_level=None)

@@ -22,6 +22,7 @@ from rapid.protocol.outputs import (
     Discover,
     Event,
     Flooded,
+    FoundedBesideSilentSeeds,
     HealthCheckRequest,
     Installed,
     LeaseRenewed,
@@ -105,6 +106,8 @@ class Driver:
         self._discovering: asyncio.Task[None] | None = None
         self._known_as: Endpoint | None = None
         self._seeds: Sequence[Endpoint] = ()
+        self._silent_seeds: list[Endpoint] = []
+        """The seeds that were silent at the founding, while their refusals may still arrive."""
         self._happened = happened
         self._ended = ended
         self._stopping = asyncio.Event()
@@ -125,6 +128,7 @@ class Driver:
         self._inbox = Inbox(self._receive, self.call)
         self._timer: asyncio.TimerHandle | None = None
         self._limit: asyncio.TimerHandle | None = None
+        self._silence_timer: asyncio.TimerHandle | None = None
         self._finished: Future[None] = uncancellable_future()
         self._bound: Future[Endpoint] = uncancellable_future()
         self.environment: Environment = environment()
@@ -321,7 +325,7 @@ class Driver:
             self._bound.set_result(me)
             await self._stopping.wait()
         finally:
-            for timer in (self._timer, self._limit):
+            for timer in (self._timer, self._limit, self._silence_timer):
                 if timer is not None:
                     timer.cancel()
             if self._discovering is not None:
@@ -383,6 +387,7 @@ class Driver:
     def _received(self, messages: list[Message], token: Hashable) -> None:
         if self.restored is not None:
             return  # an answer would have a new node id, and the others would remove the member
+        self._clear_silence(messages[-1].sender)
         self._inbox.put(messages, token)
 
     def _receive(self, ready: list[Received]) -> None:
@@ -399,7 +404,17 @@ class Driver:
     def _send_failed(self, endpoint: Endpoint, refused: bool) -> None:
         self._turn(lambda core, now: core.on_send_failed(endpoint, now, refused=refused))
         if refused:
+            self._clear_silence(endpoint)
             self._check_directory()
+
+    def _clear_silence(self, endpoint: Endpoint) -> None:
+        if endpoint in self._silent_seeds:
+            self._silent_seeds.remove(endpoint)
+
+    def _report_silent_seeds(self) -> None:
+        seeds, self._silent_seeds = tuple(self._silent_seeds), []
+        if seeds:
+            self._happened(FoundedBesideSilentSeeds(seeds))
 
     def _peer_runs(self, endpoint: Endpoint, probe: Probe) -> None:
         if probe.target != ANY_NODE and not self._is_joiner(endpoint, probe):
@@ -461,6 +476,9 @@ class Driver:
                 log.debug("a message was rejected", reason=reason, sender=sender and str(sender))
             case Notify(Flooded(reason, version)):
                 log.info("flooding the gossip", local=str(self._transport.me), reason=reason, version=version)
+            case Notify(FoundedBesideSilentSeeds(seeds)) if wait := self._transport.slowest_refusal:
+                self._silent_seeds = list(seeds)
+                self._silence_timer = self._loop.call_later(wait, self._report_silent_seeds)
             case Notify(event):
                 if isinstance(event, Installed):
                     self._on_installed(event)

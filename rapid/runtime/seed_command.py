@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import IO
 
 from rapid.concurrency.green import find_subprocess
-from rapid.system.processes import find_program, kill_group
+from rapid.system.processes import kill_group, prepare_command
 from rapid.transport.daemon_thread import on_daemon_thread
 
 _ERROR_TAIL = 300
@@ -50,7 +50,7 @@ async def run_command(arguments: Sequence[str], seconds: float, limit: int) -> b
 
 
 def _start(arguments: Sequence[str]) -> subprocess.Popen[bytes]:
-    command, pipe = [find_program(arguments[0]), *arguments[1:]], subprocess.PIPE
+    command, pipe = prepare_command(arguments), subprocess.PIPE
     try:
         start: type[subprocess.Popen[bytes]] = find_subprocess().Popen
         return start(command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, process_group=0)

@@ -15,6 +15,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint
 from rapid.proto.durable import decode_state, encode_agreement, encode_configuration
 from rapid.protocol.durable import DurableState
+from rapid.system.files import format_sqlite_uri
 from rapid.system.range_locks import lock_file, unlock_file
 
 try:
@@ -76,7 +77,7 @@ class StateFile:
         except BlockingIOError as error:
             raise self._error("database is locked", _OTHER_PROCESS) from error
         # SQLite's own locks would conflict with this one
-        uri = self.path.as_uri() + ("" if self._lock is None else "?nolock=1")
+        uri = format_sqlite_uri(self.path) + ("" if self._lock is None else "?nolock=1")
         try:
             with self._explained():
                 # the library's loop may move to another thread, and only one thread runs it at a time

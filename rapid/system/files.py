@@ -11,10 +11,16 @@ import socket
 import sys
 from contextlib import suppress
 from functools import cache
-from pathlib import Path
+from pathlib import Path, PurePath
 
 _descriptors: set[int] = set()
 """The open files of this process. A forked child closes them, or it would keep a dead parent's lock."""
+
+
+def format_sqlite_uri(path: PurePath) -> str:
+    """Return the URI of an absolute path. SQLite accepts the server of a share only inside the path."""
+    uri = path.as_uri()
+    return uri if uri.startswith("file:///") else f"file://{uri.removeprefix('file:')}"
 
 
 class LockedFile:

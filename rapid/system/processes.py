@@ -1,16 +1,17 @@
-"""Command lines, signals and limits of processes.
+"""Command lines, pipes, signals and limits of processes.
 
 A *group* is a process with all that it has started. On Unix, the process must lead a process group.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import shlex
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -36,14 +37,35 @@ def name_shell() -> str:
     return 'cmd /c "COMMAND"' if sys.platform == "win32" else "sh -c 'COMMAND'"
 
 
-def find_program(name: str) -> str:
-    """Return the name by which a program starts. Windows adds only ``.exe``, but ``az`` is ``az.cmd``."""
+def prepare_command(arguments: Sequence[str]) -> list[str] | str:
+    """Return what ``Popen`` needs to start a program with these arguments."""
+    command = list(arguments)
     if sys.platform == "win32":
         from shutil import which
 
-        if not which(f"{name}.exe"):
-            return which(f"{name}.cmd") or which(f"{name}.bat") or name
-    return name
+        if not which(f"{command[0]}.exe"):  # Windows adds only this suffix, but `az` is `az.cmd`
+            command[0] = which(f"{command[0]}.cmd") or which(f"{command[0]}.bat") or command[0]
+        if command[0].lower().endswith((".cmd", ".bat")):
+            return " ".join(map(_quote_for_batch_file, command))
+    return command
+
+
+def _quote_for_batch_file(word: str) -> str:
+    """Quote as ``subprocess`` does, and also the operators of cmd.exe, which runs every batch file."""
+    from subprocess import list2cmdline
+
+    quoted = list2cmdline([word])
+    if quoted.startswith('"') or not re.search(r"[()&|<>^]", word):
+        return quoted
+    return '"' + re.sub(r"(\\+)$", r"\1\1", quoted) + '"'
+
+
+def is_broken_pipe(error: BaseException | None) -> bool:
+    """Return whether a write has failed because the reader of its pipe has exited."""
+    if sys.platform == "win32" and isinstance(error, OSError) and error.errno == errno.EINVAL:
+        # the C library has no better number for it; errors of paths and sockets say more
+        return error.filename is None and getattr(error, "winerror", None) is None
+    return isinstance(error, BrokenPipeError)
 
 
 def signal_group(pid: int, number: signal.Signals) -> None:

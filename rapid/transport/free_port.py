@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import errno
 import socket
+import sys
+from contextlib import suppress
+from ipaddress import ip_address
+from logging import WARNING
 from typing import Any
 
 from rapid.errors import BindError
+from rapid.log import log
 from rapid.overlay.member import Endpoint
+from rapid.transport.outbound_stream import tcp_listens
 from rapid.transport.resolver import getaddrinfo
 
 IN_USE = (errno.EADDRINUSE, errno.EACCES)
@@ -35,6 +41,23 @@ async def try_bind(listen: Endpoint) -> None:
             raise (in_use or problems)[0]
     except (OSError, UnicodeError) as error:
         raise BindError(f"cannot listen on {listen}: {explain_failure(error)}") from error
+    if sys.platform == "darwin" and listen.port:
+        await _warn_if_shared(listen, [str(at[4][0]) for at in found])
+
+
+async def _warn_if_shared(listen: Endpoint, addresses: list[str]) -> None:
+    """Warn of another listener: on macOS, one on all addresses does not block one on a single address."""
+    loopback = {4: "127.0.0.1", 6: "::1"}
+    targets = [loopback[ip.version] if ip.is_unspecified else str(ip) for ip in map(ip_address, addresses)]
+    with suppress(OSError):  # a refusal is the usual case
+        if await tcp_listens(targets, listen.port):
+            log.report(
+                WARNING,
+                "another process listens on the same port",
+                listen=str(listen),
+                consequence="the process with the more specific address gets the connections to that address",
+                remedy="give each process its own port",
+            )
 
 
 def explain_failure(error: BaseException) -> str:
@@ -53,9 +76,9 @@ def is_free(address: Endpoint) -> bool:
 
 def _bind_error(family: int, kind: int, protocol: int, _: str, address: Any) -> OSError | None:
     """Return the error when a socket cannot have this address for itself."""
-    # On Windows other sockets may share a port unless it is bound exclusively. Elsewhere none can share a
-    # port on which another socket listens, and with SO_REUSEADDR, which gRPC sets as well, connections that
-    # linger do not block it.
+    # On Windows other sockets may share a port unless it is bound exclusively. Elsewhere none can share an
+    # address at which another socket listens, and with SO_REUSEADDR, which gRPC sets as well, connections
+    # that linger do not block it.
     alone = getattr(socket, "SO_EXCLUSIVEADDRUSE", socket.SO_REUSEADDR)
     try:
         with socket.socket(family, kind, protocol) as trial:

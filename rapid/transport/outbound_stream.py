@@ -15,6 +15,7 @@ from rapid.errors import IdentityError, WireError
 from rapid.grpc_import import grpc
 from rapid.overlay.member import Endpoint
 from rapid.settings import stretch
+from rapid.system import SLOWEST_REFUSAL
 from rapid.transport.capacity import Openings
 from rapid.transport.grpc_options import channel_options
 from rapid.transport.handshake import REFUSED, is_tls_mismatch
@@ -26,8 +27,6 @@ CONNECT_TIMEOUT = 5.0
 CONNECT_TIMEOUT_BUSY = 20.0
 """Seconds that opening a stream may take after a failure at an address where a process listens: another
 attempt would then cost more than waiting."""
-TCP_CHECK_TIMEOUT = 1.0
-"""Seconds for a plain TCP connection, which is tried first after the last stream to a peer failed."""
 REOPEN = 0.05
 """Seconds between the failure of a stream and the next attempt, which prevents a busy loop."""
 
@@ -279,15 +278,19 @@ async def tcp_listens(addresses: Sequence[str], port: int) -> bool:
     Raises ConnectionRefusedError when all addresses refuse the connection, and OSError when no socket can be
     created. To find out through gRPC would take twice the CPU time.
     """
-    refused = 0
-    with contextlib.suppress(TimeoutError):  # the attempt through gRPC then reports the error
-        async with asyncio.timeout(TCP_CHECK_TIMEOUT):
-            for address in addresses:
+    # simultaneously, because each refusal may be slow
+    trials, refused = [asyncio.create_task(_connects(address, port)) for address in addresses], 0
+    try:
+        with contextlib.suppress(TimeoutError):  # the attempt through gRPC then reports the error
+            for trial in asyncio.as_completed(trials, timeout=SLOWEST_REFUSAL):
                 try:
-                    if await _connects(address, port):
+                    if await trial:
                         return True
                 except ConnectionRefusedError:
                     refused += 1
+    finally:
+        for trial in trials:
+            trial.cancel()
     if refused == len(addresses):
         raise ConnectionRefusedError
     return False

@@ -30,6 +30,7 @@ from rapid.proto.frames import FRAME_OVERHEAD, ByteBudget, accept_all
 from rapid.proto.pieces import Encoded, LargeMessage
 from rapid.protocol.messages import Header, JoinRequest, Message, ObserveRequest, Probe
 from rapid.settings import Settings, stretch
+from rapid.system import SLOWEST_REFUSAL
 from rapid.transport import untraced
 from rapid.transport.aliases import Aliases
 from rapid.transport.busy_peers import RUNS_METHOD, BusyPeers
@@ -189,6 +190,11 @@ class Transport:
     def credentials(self) -> Credentials | None:
         """The certificates in use; None without TLS."""
         return self._credentials
+
+    @property
+    def slowest_refusal(self) -> float:
+        """The seconds for which a closed port may look like a silent host."""
+        return SLOWEST_REFUSAL if self._virtual is None else 0.0
 
     def load_credentials(self) -> None:
         """Prepare :meth:`dial`. Raises :class:`TLSError` when the certificates are not valid."""

@@ -2,6 +2,21 @@
 
 import os
 
+# Windows repeats a refused SYN, so a connection to a closed port fails after 2 s. Linux repeats a lost SYN
+# each second or two, so these rules drop the resets of each attempt for its first 1.8 s.
+DELAY_REFUSALS = """nft -f - <<'END'
+table inet slow_refusal {
+  set known { type inet_service . inet_service; flags dynamic, timeout; timeout 4s; size 65535; }
+  set recent { type inet_service . inet_service; flags dynamic, timeout; timeout 1800ms; size 65535; }
+  chain resets {
+    tcp sport . tcp dport != @known add @known { tcp sport . tcp dport } add @recent { tcp sport . tcp dport }
+    tcp sport . tcp dport @recent drop
+  }
+  chain output { type filter hook output priority 0; tcp flags == rst|ack tcp sequence 0 jump resets; }
+}
+END
+"""
+
 
 def unshare(*options):
     """Return the start of a command that runs as root in new namespaces.

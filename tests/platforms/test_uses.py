@@ -11,6 +11,7 @@ import pytest
 
 import rapid
 import rapid.blocking
+from rapid.runtime.seed_command import run_command as run_seed_command
 from rapid.system import name_system
 from tests.docs.test_membership import define
 from tests.support.ports import free_endpoints
@@ -115,6 +116,17 @@ async def test_a_missing_seed_command_is_named():
 async def test_a_batch_file_is_found_without_its_suffix(tmp_path):
     (tmp_path / "az.cmd").write_text("@echo 127.0.0.1:7400")
     assert await rapid.discovery.command([tmp_path / "az"], timeout=60)() == [("127.0.0.1", 7400)]
+
+
+@on_windows
+@pytest.mark.parametrize("folder", ["tools", "Program Files (x86)"])
+async def test_a_batch_file_passes_on_the_operators_of_its_shell(tmp_path, folder):
+    words = ["[?starts_with(name,'shop')].privateIps", "a|b", "a&&b", "a>b", "a b", "--tag=x", "(a)\\"]
+    (script := tmp_path / "echo.py").write_text("import json, sys; print(json.dumps(sys.argv[1:]))")
+    (tmp_path / folder).mkdir()
+    (tmp_path / folder / "az.cmd").write_text(f'@"{sys.executable}" "{script}" %*')
+    output = await run_seed_command([str(tmp_path / folder / "az"), *words], 60, 1000)
+    assert json.loads(output) == words
 
 
 def test_a_taken_admin_port_is_named_as_such():

@@ -1,8 +1,9 @@
 """Run a Windows CPython under Debian's Wine: ``python -m tests.platforms.wine FOLDER COMMAND...``.
 
-The first call installs everything into the folder. The command runs on a loopback of its own, and no process
-outlives it. Its program ``python.exe`` stands for the Windows interpreter, which imports this checkout. Any
-other program finds that interpreter's command line in the variable ``WINDOWS_PYTHON``.
+The first call installs everything into the folder. The command runs on a loopback of its own, which refuses
+connections as slowly as Windows, and no process outlives it. Its program ``python.exe`` stands for the
+Windows interpreter, which imports this checkout. Any other program finds that interpreter's command line in
+the variable ``WINDOWS_PYTHON``.
 """
 
 import argparse
@@ -15,14 +16,16 @@ from pathlib import Path
 
 from tests.compat.tool import ROOT, WHEELS, uv
 
-from .isolation import isolate
+from .isolation import DELAY_REFUSALS, isolate
 
 PYTHON = "3.12"
 WINE, SERVER = "/usr/lib/wine/wine64", "/usr/lib/wine/wineserver"
 EXTRAS = ("agent", "bench", "cron", "dns", "fastapi", "opentelemetry", "prometheus", "tls")
 OTHER_PACKAGES = ("httpx", "markdown-it-py", "tzdata")
 SESSION = f"""
-ip link set lo up && {SERVER} -p 2>/dev/null && {WINE} wineboot >/dev/null 2>&1 && "$@"
+PATH="$PATH:/usr/sbin"
+{DELAY_REFUSALS}
+[ $? = 0 ] && ip link set lo up && {SERVER} -p 2>/dev/null && {WINE} wineboot >/dev/null 2>&1 && "$@"
 status=$?; {SERVER} -k; exit $status
 """
 
@@ -91,6 +94,8 @@ def install_packages(folder):
 
 
 def install(home):
+    if subprocess.call([ROOT / ".ci/need", "nft:nftables"]) != 0:
+        raise SystemExit(1)
     stamp = home / "installed"
     wanted = f"{ROOT} {EXTRAS} {OTHER_PACKAGES}\n{(ROOT / 'requirements.lock').read_text()}"
     if not stamp.exists():

@@ -1,11 +1,15 @@
 """Command lines and limits, by the rules of each system."""
 
+import errno
+import os
 import subprocess
 import sys
 from types import SimpleNamespace
 
 import pytest
 
+from rapid import cli
+from rapid.bench.progress import show
 from rapid.system import processes
 from tests.support.processes import started
 
@@ -23,6 +27,34 @@ from tests.support.processes import started
 def test_a_command_line_is_split(platform, line, words, monkeypatch):
     monkeypatch.setattr(processes, "sys", SimpleNamespace(platform=platform))
     assert processes.split_command(line) == words
+
+
+def test_a_closed_pipe_is_recognized():
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer, "wb", buffering=0) as pipe, pytest.raises(OSError) as caught:  # noqa: PT011 - it differs
+        pipe.write(b"line")
+    assert processes.is_broken_pipe(caught.value)
+
+
+@pytest.mark.parametrize(("platform", "path"), [("win32", "a?b"), ("linux", None)])
+def test_another_invalid_argument_is_no_closed_pipe(platform, path, monkeypatch):
+    monkeypatch.setattr(processes, "sys", SimpleNamespace(platform=platform))
+    assert not processes.is_broken_pipe(OSError(errno.EINVAL, "Invalid argument", path))
+
+
+def test_the_commands_survive_the_closed_pipe_of_windows(tmp_path, monkeypatch, capsys):
+    def refuse(_):
+        raise OSError(errno.EINVAL, "Invalid argument")
+
+    with (tmp_path / "output").open("w") as file, monkeypatch.context() as patch:
+        patch.setattr(processes, "sys", SimpleNamespace(platform="win32"))
+        patch.setattr(file, "write", refuse)
+        patch.setattr(sys, "stdout", file)
+        show("a run has ended", sys.stdout)
+        assert "the runs go on" in capsys.readouterr().err
+        assert cli.main(["--version"]) == 1
+        assert capsys.readouterr().err == ""
 
 
 def test_an_infinite_hard_limit_is_not_asked_for(monkeypatch):

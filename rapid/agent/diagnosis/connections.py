@@ -22,7 +22,7 @@ _FAILURE_REMEDIES = {
     ),
     Failure.SILENT: (
         "The host is down, the process is suspended or overloaded, or the network loses the request. With"
-        " TLS, a call that holds the GIL looks the same."
+        " TLS, a call that holds the GIL looks the same. So does a stopped process behind Windows Firewall."
     ),
     Failure.TLS: (
         "Give this command the members' secret or certificates; during a rotation, both secrets. If they use"
