@@ -14,7 +14,7 @@ from rapid.agent.printable import natural
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint
 from rapid.transport.capacity import capacity
-from rapid.transport.status_client import Failure, NoStatus, ask_status
+from rapid.transport.status_client import RUNS, Failure, NoStatus, ask_status
 
 if TYPE_CHECKING:
     from rapid.transport.transport import Transport
@@ -23,6 +23,8 @@ AT_ONCE = 256
 """The most members that are asked at the same time."""
 ADDRESSES_LIMIT = 20_000
 """The most addresses that one inquiry asks."""
+WRITE_PATIENCE = 3
+"""The factor on the timeout for a member that may be writing its state file. It answers between writes."""
 IN_VIEW = ("healthy", "quorum_lost", "leaving", "merging")
 """The states in which a member takes its view for the present one."""
 
@@ -81,7 +83,8 @@ _SHAPE: dict[str, Any] = {
     **{key: _Added([str], []) for key in ("secret_warnings", "health_check_differs")},
     "tls_mismatches": _Added([{"endpoint": str, "reason": str}], []),
     "stalls": _Added([{"age": _NUMBER, "gil": bool, "reason": str}], []),
-    "busy_peers": _Added([{"endpoint": str, "seconds": _NUMBER}], []),
+    "slow_writes": _Added([{"age": _NUMBER, "file": str, "seconds": _NUMBER}], []),
+    "busy_peers": _Added([{"endpoint": str, "seconds": _NUMBER, "durable": _Added(bool, False)}], []),
     "departures": _Added([{"endpoint": str, "age": _NUMBER}], []),
 }
 """The keys that this release reads, with their types. A report may have more."""
@@ -177,7 +180,7 @@ class _Inquiry:
         answer = self.answers[endpoint]
         async with self._slots:
             try:
-                report = await ask_member(self._transport, endpoint, self._seconds, members=members)
+                report = await self._outwait_write(endpoint, members)
             except NoStatus as problem:
                 answer.failure, answer.error = problem.failure, str(problem)
                 return
@@ -199,6 +202,15 @@ class _Inquiry:
         failed = [failure["endpoint"] for failure in (*report["failures"], *report["tls_mismatches"])]
         leads = [report["endpoint"], *report["seats"], *report["seeds"], *report["other_clusters"], *failed]
         self._follow(leads, are_members=False)
+
+    async def _outwait_write(self, endpoint: Endpoint, members: bool) -> Report:
+        try:
+            return await ask_member(self._transport, endpoint, self._seconds, members=members)
+        except NoStatus as problem:
+            reports = (answer.report for answer in self.answers.values() if answer.report)
+            if not (str(problem).endswith(RUNS) and any(report["durable"] for report in reports)):
+                raise
+        return await ask_member(self._transport, endpoint, WRITE_PATIENCE * self._seconds, members=members)
 
     def _follow(self, addresses: Iterable[str], *, are_members: bool) -> None:
         for address in addresses:

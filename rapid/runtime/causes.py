@@ -23,6 +23,12 @@ NO_MAJORITY = (
     " are busy"
 )
 """The cause of a late lease for which the member knows no other."""
+NO_DURABLE_MAJORITY = (
+    "this process ran, but no majority of the voters answered in time; they may have waited for their state"
+    " files, so run `rapid status` to find the cause"
+)
+"""The same where voters are durable. Only a voter itself knows whether its disk is slow."""
+FASTER_DISK = "move the file to a faster disk, or raise lease"
 
 ENDED = "at least half of the voters have restarted or ended, so this cluster cannot continue"
 
@@ -57,10 +63,11 @@ def explain_join(reason: str, seed_errors: Sequence[str]) -> str:
     return "; ".join([reason, *remedy, *seed_errors])
 
 
-def explain_lost_quorum(failed_voters: Mapping[Endpoint, str], voters: int) -> str:
+def explain_lost_quorum(failed_voters: Mapping[Endpoint, str], voters: int, *, durable: bool = False) -> str:
     """Return the likely cause of a lost quorum, given why connections to voters have failed."""
     if not failed_voters:
-        return "too few voters answer in time; they are suspended, overloaded or cut off"
+        disks = "waiting for their state files, " * durable
+        return f"too few voters answer in time; they are {disks}suspended, overloaded or cut off"
     known = f"{len(failed_voters)} of {voters} voters cannot be reached: {list_failures(failed_voters)}"
     return known if 2 * len(failed_voters) >= voters else f"{known}; others do not answer in time"
 
@@ -71,6 +78,11 @@ def explain_pause(seconds: float) -> str:
         f"this process did not run for {max(seconds, 1):.0f} s: it was suspended, or got no processor"
         " time; look for a debugger, a paused machine, swapping or a CPU limit"
     )
+
+
+def explain_slow_write(file: str, seconds: float) -> str:
+    """Describe a write that has blocked the library's thread, with the remedy."""
+    return f"the disk was slow: a write of the state file {file} took {seconds:.2f} s; {FASTER_DISK}"
 
 
 def explain_gil_wait(how_long: str, obstacle: str | None, settings: str) -> str:

@@ -135,7 +135,7 @@ class Driver:
         """The clocks and the randomness of the process that the member belongs to."""
         self._loop_thread = self.environment.library_loop()
         self._loop = self._loop_thread.enter(self._lost)
-        self.stalls = StallWatch(options, self._loop, self.environment.clock)
+        self.stalls = StallWatch(options, self._loop, self.environment.clock, self._counts)
 
     def start(self, listen: Endpoint, advertise: Endpoint | None) -> Future[Endpoint]:
         """Start, exactly once. The result is the endpoint that other members use for this node.
@@ -314,7 +314,8 @@ class Driver:
             if options.state is not None:
                 from rapid.runtime.state_file import StateFile
 
-                self._state_file = StateFile(options.state, options.cluster_name)
+                with self.stalls.disk.time_write(options.state):
+                    self._state_file = StateFile(options.state, options.cluster_name)
                 self.restored = self._state_file.load(me, options.settings.k, options.cluster_id)
             self._core = self._make(me, random.Random(self.environment.random.getrandbits(128)))
             if self._registration is not None:
@@ -487,7 +488,8 @@ class Driver:
                 self._happened(event)
             case Save(state):
                 assert self._state_file is not None, "the node saves its state only when there is a file"
-                self._state_file.save(state)
+                with self.stalls.disk.time_write(self._state_file.path):
+                    self._state_file.save(state)
             case Discover():
                 self._look_up(lambda core, seeds, now: core.on_discovered(seeds, now))
             case HealthCheckRequest(member, sequence):

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from rapid.log import log
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import Endpoint
+from rapid.overlay.member import Endpoint, is_durable
 from rapid.protocol.outputs import (
     Event,
     Evicted,
@@ -28,7 +28,7 @@ from rapid.protocol.outputs import (
     VotersDropped,
     VotersMissing,
 )
-from rapid.runtime.causes import ENDED, explain_join
+from rapid.runtime.causes import ENDED, FASTER_DISK, explain_join
 from rapid.views.view import View, ViewChange, ViewGap
 
 NAMES_LIMIT = 20
@@ -174,15 +174,16 @@ class Lifecycle:
         """Report the loss of the quorum, once until it is restored."""
         if not self._has_reported_quorum and self._view is not None:
             self._has_reported_quorum = True
+            remedy = FASTER_DISK if cause.endswith(FASTER_DISK) else self._remedy
             log.report(
                 logging.WARNING,
                 "quorum lost",
                 local=self._local,
                 version=self._view.version,
                 size=self._size,
-                reason=cause,
+                reason=cause.removesuffix(f"; {remedy}"),
                 consequence="no member can join or be removed, and exclusive work stops",
-                remedy=ENDED_REMEDY if cause == ENDED else self._remedy,
+                remedy=ENDED_REMEDY if cause == ENDED else remedy,
             )
 
     def no_founder(self, problem: str) -> None:
@@ -326,6 +327,9 @@ class Lifecycle:
 
     def _surroundings(self, event: OtherClusterFound | MergeFailed | Outranked | NetworkQuality) -> None:
         match event:
+            case NetworkQuality(degraded=True) if self._view and any(map(is_durable, self._view.voters)):
+                remedy = "run 'rapid status', because slow writes of the voters' state files look the same"
+                log.warning("the network is degraded", local=self._local, remedy=remedy)
             case NetworkQuality(degraded=True):
                 log.warning("the network is degraded", local=self._local)
             case NetworkQuality():

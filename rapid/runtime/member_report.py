@@ -7,7 +7,7 @@ from dataclasses import asdict
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any
 
-from rapid.overlay.member import Member, is_durable
+from rapid.overlay.member import Endpoint, Member, is_durable
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.survey import find_grantor, lock_blocks
 from rapid.transport.status_service import ANSWER_LIMIT
@@ -152,8 +152,12 @@ def _list_details(check: Watchdog) -> dict[str, list[Any]]:
             {"age": round(age, 1), "gil": is_gil, "reason": reason}
             for age, is_gil, reason in check.driver.stalls.list_notable(RECENT)
         ],
+        "slow_writes": [
+            {"age": round(now - one.ended_at, 1), "file": one.file, "seconds": round(one.longest, 2)}
+            for one in filter(None, [check.driver.stalls.disk.find_slowest(RECENT)])
+        ],
         "busy_peers": [
-            {"endpoint": str(peer), "seconds": round(seconds, 1)}
+            {"endpoint": str(peer), "seconds": round(seconds, 1), "durable": _is_durable(view, peer)}
             for peer, seconds in transport.busy_peers.current().items()
         ],
         "work": [
@@ -162,6 +166,11 @@ def _list_details(check: Watchdog) -> dict[str, list[Any]]:
         ],
         **_list_locks(check, view),
     }
+
+
+def _is_durable(view: View | None, peer: Endpoint) -> bool:
+    member = None if view is None else view.member(peer)
+    return member is not None and is_durable(member)
 
 
 def _was_planned(check: Watchdog, removed: Removed) -> bool | None:

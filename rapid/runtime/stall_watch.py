@@ -1,4 +1,4 @@
-"""One member's account of its own delays: from a busy interpreter, or from a suspension."""
+"""One member's account of its own delays: from a busy interpreter, a slow disk or a suspension."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from rapid.concurrency.mailbox import find_running_loop
 from rapid.concurrency.originals import monotonic
 from rapid.log import log
 from rapid.runtime import causes
+from rapid.runtime.disk_watch import DiskWatch
 
 if TYPE_CHECKING:
     from rapid.runtime.gil.selector import GilSelector
@@ -48,12 +49,19 @@ class StallWatch:
     ``loop`` is the library's. Only a :class:`GilLoop` measures the waits for the GIL.
     """
 
-    def __init__(self, options: Options, loop: asyncio.AbstractEventLoop, clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        options: Options,
+        loop: asyncio.AbstractEventLoop,
+        clock: Callable[[], float],
+        counts: Counter[str],
+    ) -> None:
         self._settings, self._loop, self._clock = options.settings, loop, clock
         self._shares_gil = options.share_gil
         self._gil: GilSelector | None = getattr(loop, "gil", None)
         self._began_at, self._baseline = monotonic(), self._read_totals()
         self._final: Counter[str] | None = None
+        self.disk = DiskWatch(options.settings, loop, clock, counts)
         self._guarded = weakref.WeakSet([loop])
         self._checked_at = inf
         self._warned_at = -inf
@@ -102,9 +110,14 @@ class StallWatch:
     def explain_stall(self, within: float, at_least: float) -> str | None:
         """Name the longest delay of the last ``within`` seconds with its remedy, if it was that long."""
         stalls, pause = self._list_stalls(within), self._find_pause()
-        if self._clock() - pause.ended_at < within and sum(one.seconds for one in stalls) < pause.seconds / 2:
+        writes = self.disk.list_stalls(within)
+        explained = sum(one.seconds for one in stalls) + sum(one.seconds for one in writes)
+        if self._clock() - pause.ended_at < within and explained < pause.seconds / 2:
             stalls.append(pause)  # the meter has not seen it
         longest = _find_longest(stalls, at_least)
+        write = max(writes, key=attrgetter("seconds"), default=None)
+        if write is not None and write.seconds >= (at_least if longest is None else longest.seconds):
+            return write.explain()
         return longest and self._explain(longest)
 
     def list_notable(self, within: float) -> list[tuple[float, bool, str]]:

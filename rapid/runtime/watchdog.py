@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from rapid.log import log
 from rapid.overlay.bounded import BoundedDict
+from rapid.overlay.member import is_durable
 from rapid.protocol.join.contacts import CROWDED
 from rapid.protocol.outputs import (
     Event,
@@ -375,7 +376,13 @@ class Watchdog:
             return causes.ENDED
         voters = [*(voter.endpoint for voter in (view.voters if view else ())), *self.feed.seats]
         failed = {voter: outages[voter].reason for voter in voters if voter in outages}
-        return causes.explain_lost_quorum(failed, len(voters))
+        disk = self.driver.stalls.disk.explain(PAUSE_KEPT * self._interval)
+        if disk is not None and 2 * len(failed) < len(voters):
+            return disk
+        return causes.explain_lost_quorum(failed, len(voters), durable=self._has_durable_voters())
+
+    def _has_durable_voters(self) -> bool:
+        return (view := self.feed.view) is not None and any(map(is_durable, view.voters))
 
     def _explain_eviction(self) -> str:
         stalls, kept, pause = self.driver.stalls, PAUSE_KEPT * self._interval, PAUSE * self._interval
@@ -384,13 +391,13 @@ class Watchdog:
         outages = (earlier if clock() - seen < kept else {}) | self._find_outages()
         view = self.feed.view
         failed = {at: outage.reason for at, outage in outages.items() if view is not None and at in view}
-        crowding = stalls.explain_crowding(kept, pause)
+        delays = stalls.explain_crowding(kept, pause) or stalls.disk.explain(kept)
         return (
             stalls.explain_stall(kept, pause)
-            or (crowding if verdict == "starved" else None)
+            or (delays if verdict == "starved" else None)
             or causes.explain_verdict(verdict)
             or causes.explain_outage(failed)
-            or crowding
+            or delays
             or causes.explain_silence(self.driver.transport.me)
         )
 
@@ -399,9 +406,13 @@ class Watchdog:
         stalls, lease = self.driver.stalls, self.lease.durations.held
         seen, outages = self._last_outages
         failed = {at: outage.reason for at, outage in outages.items() if clock() - seen < lease}
+        view, durable = self.feed.view, self._has_durable_voters()
+        if durable and view and 2 * sum(one.endpoint in failed for one in view.voters) < len(view.voters):
+            failed = {}  # a failed member has only caused the view that the voters are writing
         return (
             stalls.explain_stall(2 * lease, lease / 2)
+            or stalls.disk.explain(lease)
             or causes.explain_outage(failed)
             or stalls.explain_crowding(lease, lease / 4)
-            or causes.NO_MAJORITY
+            or (causes.NO_DURABLE_MAJORITY if durable else causes.NO_MAJORITY)
         )

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from rapid.overlay.member import Endpoint
     from rapid.transport.transport import Transport
 
-RUNS = ", although its process runs: its interpreter is busy"
+RUNS = ", although its process runs: its interpreter is busy, or waits for a disk"
 """Ends the reason of a silent member that is neither suspended nor cut off."""
 RETRY_PAUSE = 0.1
 """Seconds before a member that has too many requests is asked again."""

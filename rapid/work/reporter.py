@@ -267,7 +267,7 @@ class Reporter:
             reason = block.services.explain(
                 "this member has no lease",
                 "no majority answers, another cluster outranks this one, or members of an older release have "
-                "another settings.lease; busy voters do not answer either",
+                "another settings.lease; busy voters do not answer either, nor those with a slow disk",
             )
             log.report(WARNING, "exclusive work waits for a lease", block=self._name, reason=reason)
         if (view := block.view) is None:

@@ -32,7 +32,10 @@ _FAILURE_REMEDIES = {
     Failure.BUSY: "Another client requests this member's status more than ten times a second. Try again.",
     Failure.INVALID: "Give the address that the member listens on, not that of an HTTP port.",
 }
-_BUSY_REMEDY = "A call holds the GIL there. Wait for it, or move it to another process; see busy_timeout."
+_BUSY_REMEDY = (
+    "If it has a state file, check that disk. Otherwise a call holds the GIL there. Wait for it, or move it"
+    " to another process; see busy_timeout."
+)
 _SAME_TLS = (
     "Restart the misconfigured members with the same secret or certificates as the others. During a"
     " rotation, finish each step on all members. Meanwhile each side may run the same exclusive work."
@@ -151,7 +154,8 @@ def find_broken_links(facts: Facts) -> Iterator[Finding]:
             text += " The other direction works." * all(one["calls_in"] for one in group.values())
             remedy = f"Check the firewalls and routes from {source} to {target}."
         yield Finding("broken_link", True, f"{text} Calls that need such a link fail.", remedy, [hub, *group])
-    if degraded := [report for report in facts.reports if report["network_degraded"]]:
+    degraded = [report for report in facts.reports if report["network_degraded"]]
+    if degraded and not facts.slow_disks:  # their writes delay the answers, and they have their own finding
         text = f"Most probes of {name_some(degraded)} are answered late, so failures are detected later."
         remedy = "Look for packet loss and overload, there and at the other members."
         yield Finding("network_degraded", False, text, remedy, list_addresses(degraded))

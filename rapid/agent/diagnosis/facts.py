@@ -42,6 +42,7 @@ class Facts:
             if report["state"] in IN_VIEW:
                 self.clusters[report["cluster_id"]].append(report)
         self.failures = _collect_failures(self.reports)
+        self.slow_disks = [report["endpoint"] for report in self.reports if report["slow_writes"]]
         self.departed = {
             row["endpoint"]
             for report in self.reports

@@ -102,6 +102,13 @@ def find_lost_quorums(facts: Facts) -> Iterator[Finding]:
                 f"This cluster cannot continue, and no new one is founded: {stuck[0]['founding_problem']}."
                 f" Or, if the missing seeds are down, {advise_new_cluster(lost)}. Either way, {_NEW_ID}"
             )
+        elif 2 * len(running) > newest["voters"] and (
+            slow := [at for at in facts.slow_disks if at in running]
+        ):
+            remedy = (
+                f"Enough voters are running: move the state files of {list_some(slow)} to faster disks. Do"
+                " not force a new cluster."
+            )
         elif 2 * len(running) > newest["voters"]:
             remedy = (
                 "Enough voters are running: repair the network between them, or reduce the load on their"
@@ -148,6 +155,8 @@ def find_failures(facts: Facts) -> Iterator[Finding]:
         if evicted:
             text += f" It says: {evicted[0]['reason']}."
         remedy = _FLAPPING_REMEDIES.get(reason, _SILENCE_REMEDY)
+        if address in facts.slow_disks and reason in ("", "silent", "starved"):
+            remedy = "Move its state file to a faster disk."
         yield Finding(
             "flapping",
             True,

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from rapid.agent.diagnosis.facts import Facts, Finding, format_span
 from rapid.agent.printable import natural
+from rapid.runtime.causes import explain_slow_write
 
 _HELD_GIL_REMEDY = (
     "Wait for the call, or find it with a profiler such as py-spy. The member's exclusive work stands still"
@@ -16,16 +17,23 @@ _HELD_GIL_REMEDY = (
 def find_busy_members(facts: Facts) -> Iterator[Finding]:
     """Repeat what observers know of a member that cannot answer for itself."""
     rows = sorted((row for it in facts.reports for row in it["busy_peers"]), key=lambda row: row["seconds"])
-    longest = {row["endpoint"]: row["seconds"] for row in rows if row["endpoint"] in facts.failed}
+    longest = {row["endpoint"]: row for row in rows if row["endpoint"] in facts.failed}
     for peer in sorted(longest, key=natural):
-        text = f"{peer} runs, but a call has held its GIL for {format_span(longest[peer])}."
+        write = "a write of its state file has hung, or " * longest[peer]["durable"]
+        text = f"{peer} runs, but {write}a call has held its GIL for {format_span(longest[peer]['seconds'])}."
         yield Finding("busy_interpreter", False, text, _HELD_GIL_REMEDY, [peer])
 
 
 def find_stalls(facts: Facts) -> Iterator[Finding]:
     for report in facts.reports:
         for stall in report["stalls"]:
-            cause, _, remedy = stall["reason"].partition("; ")
-            text = f"On {report['endpoint']}, {format_span(stall['age'])} ago, {cause}."
             code = "busy_interpreter" if stall["gil"] else "suspension"
-            yield Finding(code, False, text, f"{remedy[:1].upper()}{remedy[1:]}.", [report["endpoint"]])
+            yield _note(code, report["endpoint"], stall["age"], *stall["reason"].partition("; ")[::2])
+        for write in report["slow_writes"]:
+            reason = explain_slow_write(write["file"], write["seconds"])
+            yield _note("slow_disk", report["endpoint"], write["age"], *reason.rpartition("; ")[::2])
+
+
+def _note(code: str, address: str, age: float, cause: str, remedy: str) -> Finding:
+    text = f"On {address}, {format_span(age)} ago, {cause}."
+    return Finding(code, False, text, f"{remedy[:1].upper()}{remedy[1:]}.", [address])

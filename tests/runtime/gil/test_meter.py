@@ -8,7 +8,7 @@ import pytest
 pytestmark = pytest.mark.linux
 
 
-def read(monkeypatch, *, late, wakeups, worked=0.0):
+def read(monkeypatch, *, late, wakeups, worked=0.0, is_write=False):
     """Return the stalls of a timer of one second that fires so late, as (seconds, is_gil)."""
     from rapid.runtime.gil import meter  # it needs Linux
 
@@ -20,6 +20,8 @@ def read(monkeypatch, *, late, wakeups, worked=0.0):
     monkeypatch.setattr(sys, "getswitchinterval", lambda: 0.005)
     found = meter.Meter()
     usage = SimpleNamespace(ru_nvcsw=1 + wakeups, ru_utime=worked, ru_stime=0.0)
+    if is_write:
+        found.skip_write(1.0 + late)
     found.read(1.0 + late, 0.0, 1.0, 1.0)
     return [(round(seconds), is_gil) for _, seconds, is_gil in found.stalls]
 
@@ -31,6 +33,11 @@ def test_a_long_call_is_one_wait(monkeypatch, wakeups):
 
 def test_a_suspension_has_no_wake_ups(monkeypatch):
     assert read(monkeypatch, late=20, wakeups=1) == [(20, False)]
+
+
+@pytest.mark.parametrize(("wakeups", "stalls"), [(15, []), (3900, [(20, True)])], ids=["disk", "GIL"])
+def test_a_write_is_left_out_unless_it_has_waited_for_the_gil(monkeypatch, wakeups, stalls):
+    assert read(monkeypatch, late=20, wakeups=wakeups, is_write=True) == stalls
 
 
 def test_own_work_is_no_stall(monkeypatch):
