@@ -67,6 +67,8 @@ COUNTERS: Final[dict[str, str]] = {
     "joiners_delegated": "Joiners of a crowd that this seed had other joiners probe.",
     "wards_taken_over": "Delegated joiners that this seed probed itself, because their sponsor had failed.",
     "join_timeouts_extended": "Times that this joiner's timeout began anew, because a crowd made progress.",
+    "rejoins_damped": "Evictions after which flap damping kept this member out, although its links worked.",
+    "probations_restarted": "Times that this member's links failed again while flap damping kept it out.",
     "late_joiners": "Lists of joiners that came after the configuration had changed, or from a stranger.",
     "late_snapshot": "Configurations that a member sent although this one had them.",
     "late_update_requests": "Requests for an update that came after the configuration had changed.",

@@ -49,6 +49,7 @@ class _Arguments(TypedDict, total=False):
     message_limit: int
     queue_limit: int
     busy_timeout: Duration
+    rejoin_damping: Duration
 
 
 @public_value
@@ -142,7 +143,7 @@ class Settings:
     waits for. The warning is repeated at intervals that double, up to 64 times this value."""
     rejoin_timeout: float = inf
     """Seconds that an evicted process tries to join again before it is closed; ``inf`` for no limit. Lower it
-    where a supervisor restarts the process."""
+    where a supervisor restarts the process. It ends when flap damping begins to keep the process out."""
     bootstrap_delay: float = 0.5
     """Seconds that the first seed looks for an existing cluster at the other seeds before it forms one. A
     longer delay makes two clusters less likely and the first start slower."""
@@ -180,6 +181,10 @@ class Settings:
     is removed as soon as ever. The member's lease still ends, and its exclusive work waits for it. An
     observer with a longer value grants that one. Joins wait for a busy member too, so this time is added to
     ``join_timeout``."""
+    rejoin_damping: float = 300.0
+    """The most seconds for which the links of a repeatedly evicted member must work without interruption
+    before it rejoins; 0 turns this flap damping off. A stay of this length in the cluster resets the count of
+    evictions. A longer time keeps out members that fail rarely, and can delay a return after a repair."""
 
     if TYPE_CHECKING:
 
@@ -252,6 +257,7 @@ class Settings:
             seed_probe_interval=1.0,
             leave_timeout=3.0,
             lease=1.0,
+            rejoin_damping=60.0,
         )
         return _change(base, changes)
 
@@ -317,6 +323,11 @@ _CHECKS: tuple[tuple[str, Callable[[Settings, Any], bool], str], ...] = (
         "bootstrap_delay busy_timeout",
         lambda s, seconds: 0 <= seconds < 3600,
         "must be at least 0 and less than an hour, got {} s",
+    ),
+    (
+        "rejoin_damping",
+        lambda s, seconds: 0 <= seconds < 86400,
+        "must be at least 0 and less than a day, got {} s",
     ),
     (
         "probe_timeout",

@@ -203,6 +203,7 @@ def _pack_probe_ack(message: ProbeAck) -> pb.ProbeAck:
         cleared=message.cleared,
         leaseless=message.leaseless,
         elects=message.elects,
+        troubled=message.troubled,
         has_claim=message.has_claim,
         examined=message.passed is not None,
         passed=message.passed,
@@ -226,6 +227,7 @@ def _unpack_probe_ack(raw: pb.ProbeAck, sender: Endpoint) -> ProbeAck:
         cleared=raw.cleared,
         leaseless=raw.leaseless,
         elects=raw.elects,
+        troubled=raw.troubled,
         has_claim=raw.has_claim if raw.HasField("has_claim") else None,
         passed=raw.passed if raw.examined else None,
     )

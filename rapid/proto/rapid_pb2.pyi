@@ -258,7 +258,7 @@ class HoldNotice(_message.Message):
     def __init__(self, serial: _Optional[int] = ..., seconds: _Optional[float] = ..., rival: _Optional[bytes] = ..., contact: _Optional[_Union[Endpoint, _Mapping]] = ..., awaited_seeds: _Optional[int] = ...) -> None: ...
 
 class ProbeAck(_message.Message):
-    __slots__ = ("node_id", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "cleared", "examined", "passed", "leaseless", "has_claim", "elects")
+    __slots__ = ("node_id", "sequence", "cluster_id", "version", "gossip_digest", "size", "failing", "quorum_lost", "recent", "cluster_name", "hold", "cleared", "examined", "passed", "leaseless", "has_claim", "elects", "troubled")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -276,6 +276,7 @@ class ProbeAck(_message.Message):
     LEASELESS_FIELD_NUMBER: _ClassVar[int]
     HAS_CLAIM_FIELD_NUMBER: _ClassVar[int]
     ELECTS_FIELD_NUMBER: _ClassVar[int]
+    TROUBLED_FIELD_NUMBER: _ClassVar[int]
     node_id: bytes
     sequence: int
     cluster_id: bytes
@@ -293,7 +294,8 @@ class ProbeAck(_message.Message):
     leaseless: bool
     has_claim: bool
     elects: bool
-    def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ..., leaseless: _Optional[bool] = ..., has_claim: _Optional[bool] = ..., elects: _Optional[bool] = ...) -> None: ...
+    troubled: bool
+    def __init__(self, node_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., version: _Optional[int] = ..., gossip_digest: _Optional[int] = ..., size: _Optional[int] = ..., failing: _Optional[int] = ..., quorum_lost: _Optional[bool] = ..., recent: _Optional[bool] = ..., cluster_name: _Optional[str] = ..., hold: _Optional[_Union[HoldNotice, _Mapping]] = ..., cleared: _Optional[bool] = ..., examined: _Optional[bool] = ..., passed: _Optional[bool] = ..., leaseless: _Optional[bool] = ..., has_claim: _Optional[bool] = ..., elects: _Optional[bool] = ..., troubled: _Optional[bool] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
     __slots__ = ("node_id", "protocol", "k", "h", "l", "expected_cluster_id", "attempt", "candidate", "cluster_name", "to_seed", "abstains")

@@ -52,6 +52,8 @@ class AcceptanceContext(NamedTuple):
     knows: Callable[[Endpoint], bool]
     """Whether an address belongs to a present or former member, or to a seed."""
     now: float
+    informant: Endpoint | None = None
+    """The member that a process on probation has asked for its view."""
 
 
 def refusal(header: Header, here: AcceptanceContext) -> str | None:
@@ -128,6 +130,8 @@ def _answer(name: str) -> Callable[[Header, AcceptanceContext], str | None]:
         mine = here.configuration
         if header.k not in (None, here.k):
             return f"{name}_with_other_k"
+        if header.kind is Snapshot and mine is not None and header.sender == here.informant:
+            return _implausible(header, mine.version)
         if (
             header.kind is Snapshot
             and here.attempt is not None

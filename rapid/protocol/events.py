@@ -43,6 +43,10 @@ class RejoinDelayed:
     """Seconds since the eviction."""
     reason: str
     """The reason for the delay, as human-readable text."""
+    evictions: int = field(default=0, compare=False, repr=False)
+    """How often in a row the member was evicted, if flap damping keeps it out; otherwise 0."""
+    remaining: float = field(default=0.0, compare=False, repr=False)
+    """Seconds for which its links must then still work without interruption; otherwise 0."""
 
 
 @public_value

@@ -114,6 +114,8 @@ class ProbeAck:
     """Whether the subject is cleared, or can resume without a census. None if it does not say."""
     elects: bool = False
     """Whether the subject has ``bootstrap_expect``."""
+    troubled: bool = False
+    """Whether the subject has lately seen noise on most of its links, or an outage."""
 
 
 @dataclass(slots=True)

@@ -455,15 +455,16 @@ class Node:
 
         :meth:`receive` calls this first; a transport may call it before it reads the body.
         """
-        context = self._context
+        context, state = self._context, self._parts.state
         here = AcceptanceContext(
             self.settings.k,
             context.configuration,
             self.epoch,
-            self._parts.state.attempt,
+            state.attempt,
             self._parts.catch_up,
             context.is_known,
-            self._context.now,
+            context.now,
+            state.probation.informant if isinstance(state, Rejoining) and state.probation else None,
         )
         return acceptance.refusal(header, here)
 
@@ -531,6 +532,9 @@ class Node:
         """Take the time of an input. After a suspension, any input may come before the overdue timers."""
         context = self._context
         before, context.now = context.now, now
+        interval = self.settings.probe_interval
+        if now - before > interval and now - self._parts.due > interval:
+            self._parts.damping.on_paused(now)
         if now - before > self.settings.lease:
             context.absence.on_late_input(max(before, self._parts.due), now)
 

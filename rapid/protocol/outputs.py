@@ -103,11 +103,13 @@ class JoinFailed:
 @dataclass(slots=True)
 class JoinDelayed:
     """This process has tried to join for ``waited`` seconds, and continues. ``rejoining``: after an
-    eviction."""
+    eviction. The other fields are those of :class:`RejoinDelayed`."""
 
     waited: float
     reason: str
     rejoining: bool
+    evictions: int = 0
+    remaining: float = 0.0
 
 
 @dataclass(slots=True)

@@ -16,6 +16,7 @@ from rapid.protocol.applier import Applier, Apply
 from rapid.protocol.catch_up import CatchUp
 from rapid.protocol.context import Context
 from rapid.protocol.join.contacts import TrustedClusters
+from rapid.protocol.join.damping import Damping
 from rapid.protocol.join.join_attempt import JoinAttempt
 from rapid.protocol.join.replacement import Replacement
 from rapid.protocol.membership import Membership
@@ -59,9 +60,7 @@ class Parts:
         self.applier = Applier(apply)
         self.cluster_id = options.cluster_id
         """The only cluster that this process joins, or the one that has replaced it."""
-        self.backoff = settings.join_backoff
-        """The pause before the next attempt to rejoin, in seconds."""
-        self.member_since = -inf
+        self.damping = Damping(context)
         self.early_requests = deque[tuple[ObserveRequest, Hashable | None]](maxlen=EARLY_REQUESTS_LIMIT)
         """Requests to observe joiners, from before this process knew that it is a member."""
 

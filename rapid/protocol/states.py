@@ -12,6 +12,7 @@ from rapid.overlay.member import Endpoint
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.join.join_attempt import JoinAttempt
 from rapid.protocol.join.join_timer import JoinTimer
+from rapid.protocol.join.probation import Probation
 from rapid.protocol.join.rejoin_check import RejoinCheck
 from rapid.protocol.leave_procedure import LeaveProcedure
 from rapid.protocol.recovery.forcing import Forcing
@@ -51,13 +52,20 @@ class Rejoining:
     """The process was evicted, and joins again with a new node id once its links are good.
 
     ``last_members`` are the members of its last view, and former ones that have probed it since. ``forcing``
-    is set while an operator forces a new cluster here.
+    is set while an operator forces a new cluster here. A ``probation`` runs between two checks.
     """
 
     epoch = move = None
 
-    def __init__(self, check: RejoinCheck, last_members: Sequence[Endpoint], timer: JoinTimer) -> None:
+    def __init__(
+        self,
+        check: RejoinCheck,
+        last_members: Sequence[Endpoint],
+        timer: JoinTimer,
+        probation: Probation | None = None,
+    ) -> None:
         self.check: RejoinCheck | None = check
+        self.probation = probation
         self.attempt: JoinAttempt | None = None
         """None until the check has succeeded."""
         self.last_members = last_members
@@ -67,14 +75,12 @@ class Rejoining:
 
     @property
     def due(self) -> float:
-        return _earliest(self.check, self.attempt, self.timer, self.forcing, self.leave)
+        return _earliest(self.check, self.probation, self.attempt, self.timer, self.forcing, self.leave)
 
     @property
     def reason(self) -> str:
         """The reason why rejoining is taking long."""
-        waits_for = self.attempt or self.check
-        assert waits_for is not None, "an evicted process is checked, and then joins"
-        return waits_for.reason
+        return "; ".join(part.reason for part in (self.probation, self.check, self.attempt) if part)
 
     @property
     def has_ended(self) -> bool:
@@ -86,6 +92,8 @@ class Rejoining:
         """Ask this peer as well from now on. It is in a cluster, and may be the only way into it."""
         if self.check is not None:
             self.check.on_probed(former_member)
+        if self.probation is not None:
+            self.probation.on_probed(former_member)
         if former_member not in self.last_members:
             self.last_members = (*self.last_members, former_member)
 
@@ -112,7 +120,7 @@ class Closed:
     epoch = attempt = leave = timer = move = forcing = None
 
 
-Part = JoinAttempt | RejoinCheck | JoinTimer | Forcing | LeaveProcedure
+Part = JoinAttempt | RejoinCheck | Probation | JoinTimer | Forcing | LeaveProcedure
 
 
 def _earliest(*parts: Part | None) -> float:

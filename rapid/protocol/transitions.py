@@ -18,6 +18,7 @@ from rapid.protocol.founding_rules import Rule
 from rapid.protocol.join.join_attempt import JoinAttempt
 from rapid.protocol.join.join_timer import JoinTimer, is_bootstrapped
 from rapid.protocol.join.outcome import FoundCluster, GaveUp, Outcome
+from rapid.protocol.join.probation import Probation
 from rapid.protocol.join.rejoin_check import RejoinCheck
 from rapid.protocol.join.seed_answers import Answer
 from rapid.protocol.leave_procedure import LeaveProcedure
@@ -38,12 +39,6 @@ from rapid.protocol.recovery.forcing import Forcing
 from rapid.protocol.recovery.ranking import ClusterSummary
 from rapid.protocol.seat_return import SeatReturn
 from rapid.protocol.states import Closed, Departing, Joining, Rejoining
-
-BACKOFF_RESET_FACTOR = 100
-"""The backoff after an eviction is reset if the membership has lasted for this many backoffs."""
-MAX_REJOIN_BACKOFF = 60
-"""The longest backoff, in ``join_attempt_timeout``."""
-
 
 # -- into a cluster
 
@@ -140,7 +135,6 @@ def on_admitted(parts: Parts, attempt: JoinAttempt, snapshot: Snapshot, now: flo
     """Enter the cluster that has admitted this process, and share its embargo."""
     parts.context.embargo.reset(now, recent=attempt.recent, notice=attempt.embargo(now))
     parts.context.gathering.on_admitted(is_seed=attempt.is_seed)
-    parts.member_since = now
     parts.rivals.on_joined(snapshot.configuration.cluster_id, now)
     enter(parts, snapshot.configuration, snapshot.predecessors, now, attempt)
 
@@ -167,6 +161,7 @@ def restore(parts: Parts, stored: DurableState, now: float) -> None:
             if context.witness is None:
                 context.gathering.on_restored()
         parts.monitor.await_restarts(now)
+        parts.damping.on_paused(now)
         enter(parts, mine, stored.predecessors, now, stored=stored)
 
 
@@ -184,6 +179,7 @@ def enter(
     before = context.install(configuration)
     context.lineage.enter(configuration.cluster_id, predecessors)
     context.absence.reset()
+    parts.damping.on_entered(now)
     if before is not None and before.values and before.cluster_id != configuration.cluster_id:
         context.absence.begin_era()
     parts.catch_up.on_installed(before, None)
@@ -340,7 +336,8 @@ def take_view(
     """Give the application the view of a configuration that this process is a member of."""
     mine, expected = state.configuration, parts.context.options.bootstrap_expect
     if state.seat is not None:
-        state.seat, cut, parts.member_since = None, None, now
+        state.seat = cut = None
+        parts.damping.on_entered(now)
         parts.monitor.stop()  # its probes may have failed only because of its own links
     if state.timer is not None and (
         state.timer.rejoining or is_bootstrapped(mine.size, mine.version, expected)
@@ -359,7 +356,7 @@ def keep_seat(parts: Parts, state: Membership, now: float) -> None:
     if state.seat is not None:
         state.seat.on_installed(now)
         return
-    state.seat = SeatReturn(context, now, next_rejoin_pause(parts, now))
+    state.seat = SeatReturn(context, now, parts.damping.draw_pause())
     state.timer = JoinTimer(context.settings, now, rejoining=True)
     context.outbox.notify(Evicted(str(mine.cluster_id), mine.version, rejoining=True))
 
@@ -446,26 +443,19 @@ def on_removed(parts: Parts, state: Membership, without_me: Configuration, now: 
         context.renew()
     if context.options.rejoin:
         stop(parts, now)
-        start_rejoin(parts, state.configuration.endpoints, now)
+        start_rejoin(parts, state.configuration.endpoints, now, parts.damping.on_evicted())
         context.outbox.notify(evicted)
     else:
         close(parts, evicted, now)
 
 
-def start_rejoin(parts: Parts, last_members: Sequence[Endpoint], now: float) -> None:
-    """Rejoin after a backoff and a check of the links."""
-    check = RejoinCheck(parts.context, last_members, now, next_rejoin_pause(parts, now))
-    parts.state = Rejoining(check, last_members, JoinTimer(parts.context.settings, now, rejoining=True))
-
-
-def next_rejoin_pause(parts: Parts, now: float) -> float:
-    """Return the pause after an eviction. It grows while evictions follow each other quickly."""
-    settings = parts.context.settings
-    if now > parts.member_since + BACKOFF_RESET_FACTOR * parts.backoff:
-        parts.backoff = settings.join_backoff
-    pause = parts.backoff * (0.5 + parts.context.rng.random())
-    parts.backoff = min(4 * parts.backoff, MAX_REJOIN_BACKOFF * settings.join_attempt_timeout)
-    return pause
+def start_rejoin(
+    parts: Parts, last_members: Sequence[Endpoint], now: float, probation: Probation | None = None
+) -> None:
+    """Rejoin after a check of the links, and after the ``probation``."""
+    context = parts.context
+    check = RejoinCheck(context, last_members, now, parts.damping.draw_pause())
+    parts.state = Rejoining(check, last_members, JoinTimer(context.settings, now, rejoining=True), probation)
 
 
 def leave(parts: Parts, now: float) -> None:

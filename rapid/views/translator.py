@@ -58,8 +58,8 @@ class ChangeTranslator:
                 return event
             case OtherClusterFound() | QuorumLost() | QuorumRestored() | VotersDropped():
                 return event
-            case JoinDelayed(waited, reason, rejoining=True) if self.view is not None:
-                return RejoinDelayed(waited, reason)
+            case JoinDelayed(waited, reason, True, evictions, remaining) if self.view is not None:
+                return RejoinDelayed(waited, reason, evictions, remaining)
             case JoinFailed(reason) if self.view is not None:
                 return RejoinFailed(reason)
             case _:

@@ -175,6 +175,7 @@ def messages(domain: Domain) -> dict[type[Any], Strategy]:
             embargo=embargoes,
             cleared=st.booleans(),
             elects=st.booleans(),
+            troubled=st.booleans(),
             leaseless=st.booleans(),
             has_claim=st.none() | st.booleans(),
             passed=st.none() | st.booleans(),

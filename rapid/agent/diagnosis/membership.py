@@ -186,6 +186,8 @@ def find_outsiders(facts: Facts) -> Iterator[Finding]:
             remedy = (
                 "Restore the quorum first, because no process can join without it. Keep this process running."
             )
+        elif "its links must work" in reason:
+            remedy = "Repair its links or its health. It then rejoins by itself; a restart ends the wait."
         elif reports[0]["witness"] and ("witness" in reason or REMOVAL_REASONS["starved"] in reason):
             remedy = "Check that it can ask the platform, and that the platform lists it."
         text = f"Outside the view, and {state}: {name_some(reports)}. The reason: {reason}."

@@ -7,6 +7,7 @@ from dataclasses import replace
 from math import inf
 
 from rapid.detection.backoff import backoff
+from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
@@ -50,11 +51,8 @@ def former_members(context: Context) -> list[Endpoint]:
     return context.rng.sample(known, min(len(known), REJOIN_PEERS))
 
 
-def _find_examiners(context: Context) -> tuple[Endpoint, ...]:
-    """Return this process's observer on each ring after its return; none if nobody has a health check."""
-    mine = context.configuration
-    if mine is None or not context.observer_checks.is_checked:
-        return ()
+def find_observers(context: Context, mine: Configuration) -> tuple[Endpoint, ...]:
+    """Return this process's observer on each ring after its return to this view."""
     cut = Cut.of(joined=[context.member])
     return (mine if mine.problem(cut) else mine.apply(cut)).observers(context.me)
 
@@ -81,7 +79,8 @@ class RejoinCheck:
         self._asked: dict[int, Endpoint] = {}
         self._answers: dict[Endpoint, int] = {}
         self._prober: Endpoint | None = None
-        self._examiners = _find_examiners(context)
+        mine = context.configuration if context.observer_checks.is_checked else None
+        self._examiners = () if mine is None else find_observers(context, mine)
         self._passed: dict[Endpoint, bool] = {}
         self.due = now + pause
         context.outbox.put(Discover())

@@ -41,6 +41,7 @@ def answer_probe(parts: Parts, state: State, probe: Probe, token: Token, now: fl
     if context.witness is not None:
         ack.cleared, ack.has_claim = context.witness.is_cleared(now), context.witness.has_claim
     ack.leaseless = context.lease.is_lacking(now)
+    ack.troubled = parts.damping.is_troubled(now)
     ack.elects = context.options.bootstrap_expect > 1
     if (applicant := probe.applicant) is not None and context.options.checks:
         # a stranger must not choose what the application's check connects to
@@ -128,7 +129,9 @@ def wake_timeouts(parts: Parts, state: State, now: float) -> None:
             give_up(parts, f"no cluster has admitted this process again within {elapsed:g} s: {reason}", now)
         else:
             timer.on_warned(now)
-            parts.context.outbox.notify(JoinDelayed(elapsed, reason, timer.rejoining))
+            probation = state.probation if isinstance(state, Rejoining) else None
+            damping = (probation.evictions, probation.remaining) if probation else (0, 0.0)
+            parts.context.outbox.notify(JoinDelayed(elapsed, reason, timer.rejoining, *damping))
 
 
 HANDLERS: dict[type[Any], Handler] = {

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import Any
 
 from rapid.protocol.context import ANY_NODE
-from rapid.protocol.join.rejoin_check import former_members, rejoin_targets
+from rapid.protocol.join.rejoin_check import RejoinCheck, former_members, rejoin_targets
 from rapid.protocol.join.seed_answers import HESITATES
 from rapid.protocol.messages import (
     Admitted,
@@ -112,11 +113,22 @@ def on_probe_of_evicted(parts: Parts, state: Rejoining, probe: Probe, token: Tok
 
 def on_ack_of_evicted(parts: Parts, state: Rejoining, ack: ProbeAck, token: Token, now: float) -> None:
     on_ack(parts, state, ack, token, now)
+    parts.damping.on_ack(ack)
+    if state.probation is not None:
+        state.probation.on_ack(ack, now)
     if state.check is not None:
         state.check.on_answered(ack.sequence)
         state.check.on_examined(ack.sender, ack.passed)
     if state.forcing is not None:
         state.forcing.on_heard(ack)
+
+
+def on_snapshot_of_evicted(
+    parts: Parts, state: Rejoining, snapshot: Snapshot, token: Token, now: float
+) -> None:
+    if state.probation is not None:
+        state.probation.on_view(snapshot.configuration)
+    on_snapshot(parts, state, snapshot, token, now)
 
 
 def on_join_request_of_evicted(
@@ -129,9 +141,19 @@ def on_join_request_of_evicted(
 
 
 def wake_evicted(parts: Parts, state: Rejoining, now: float) -> None:
+    context, probation = parts.context, state.probation
     if state.check is not None and state.check.wake(now):
         state.check = None
-        state.attempt = parts.new_attempt(rejoin_targets(parts.context, state.last_members), now)
+        if parts.damping.pardon() or probation is None:
+            state.probation = None
+            state.attempt = parts.new_attempt(rejoin_targets(context, state.last_members), now)
+        else:
+            probation.begin(now)
+            assert state.timer is not None, "only an attempt gives up"
+            state.timer.ends = inf  # without damping it would be back now, and no timeout would close it
+    elif state.check is None and probation and (probation.wake(now) or parts.damping.pardon()):
+        state.probation, state.last_members = None, probation.view.endpoints
+        state.check = RejoinCheck(context, state.last_members, now, context.settings.join_backoff)
     wake(parts, state, now)
     if parts.state is state:
         force(parts, state, now)
@@ -151,4 +173,5 @@ EVICTED_HANDLERS: dict[type[Any], Handler] = {
     Probe: on_probe_of_evicted,
     ProbeAck: on_ack_of_evicted,
     JoinRequest: on_join_request_of_evicted,
+    Snapshot: on_snapshot_of_evicted,
 }

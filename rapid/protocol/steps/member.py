@@ -95,6 +95,8 @@ def on_ack(parts: Parts, state: Membership, ack: ProbeAck, token: Token, now: fl
     if not ack.size and ack.cluster_id == state.configuration.cluster_id and not parts.context.quorum_lost:
         parts.search.on_evicted(ack.sender, now)
     if compare(parts, state, ack, None, now):
+        if not ack.quorum_lost:
+            parts.damping.on_member_heard(now)
         state.epoch.gossip.trust(ack.sender, now)
         state.epoch.on_member_ack(ack.sender, ack.quorum_lost, now)
         parts.catch_up.compare(ack.sender, ack.gossip_digest, state.epoch)
@@ -287,6 +289,7 @@ def wake(parts: Parts, state: Membership, now: float) -> None:
     voting = collecting and bool(epoch.agreement.proposals)
     state.follow(parts.monitor.wake(now, changing=changing, collecting=collecting, voting=voting), now)
     parts.context.report_network(now)
+    parts.damping.follow_network(now)
     state.wake(now)
     parts.search.wake(now)
     force(parts, state, now)

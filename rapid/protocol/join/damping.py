@@ -1,0 +1,110 @@
+"""Flap damping: decides for how long the links of a repeatedly evicted process must work before it rejoins.
+
+The paper removes a faulty member once, because its members never rejoin. Ours do, so a lasting fault would
+otherwise change the view for ever.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from rapid.overlay.member import Endpoint
+from rapid.protocol.context import Context
+from rapid.protocol.join.probation import Probation
+from rapid.protocol.messages import ProbeAck
+
+FIRST_PERIOD = 30
+"""The shortest period, in probe intervals. It outlasts the good phase of the paper's flip-flop."""
+GROWTH = 1.5
+"""A period is this multiple of the last one, or of the last stay: the links have worked so long before."""
+BRIEF_STAY = 50
+"""The probe intervals below which a stay in the cluster is brief."""
+DAMPED_FROM = 3
+"""The first eviction in a row that is damped, if it ends a brief stay."""
+ALWAYS_DAMPED_FROM = 5
+"""The same after a longer stay, which is weaker evidence of a lasting fault."""
+PAUSE_MEMORY = 10
+"""The probe intervals for which a member may still be evicted for a pause that has ended."""
+TROUBLE_MEMORY = 60
+"""The probe intervals for which a member tells others of an outage or of noise that has ended."""
+
+
+class Damping:
+    """Counts the evictions of this process that its own links or its health have caused.
+
+    A stay of ``settings.rejoin_damping`` resets the count. The process knows its own pauses. But its own bad
+    link looks to it like a bad network, so the members have to tell it which of the two it was.
+    """
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._interval = context.settings.probe_interval
+        self._evictions = 0
+        self._period = 0.0
+        self._before = 0, 0.0
+        """These two before the last eviction."""
+        self._entered_at = self._heard_at = 0.0
+        self._paused_at = self._troubled_at = -inf
+        self._troubled: dict[Endpoint, bool] = {}
+        """What each member has said of the network since the last eviction."""
+
+    # -- as a member
+
+    def on_entered(self, now: float) -> None:
+        """Begin a stay in a view."""
+        self._entered_at = self._heard_at = now
+
+    def on_member_heard(self, now: float) -> None:
+        """Extend the stay. A member that is cut off learns of its eviction much later."""
+        self._heard_at = now
+
+    def on_paused(self, now: float) -> None:
+        """Record that this process has not run for a while."""
+        self._paused_at = now
+
+    def follow_network(self, now: float) -> None:
+        """Remember noise on most links of this member, or an outage of them."""
+        links = self._context.delays.links
+        if links.is_degraded(now) or links.may_be_stalled(self._context.me, now):
+            self._troubled_at = now
+
+    def is_troubled(self, now: float) -> bool:
+        """Return whether this member has lately seen noise or an outage."""
+        return now < self._troubled_at + TROUBLE_MEMORY * self._interval
+
+    # -- after an eviction
+
+    def on_evicted(self) -> Probation | None:
+        """Count an eviction, and return the probation that it calls for."""
+        stay, longest = self._heard_at - self._entered_at, self._context.settings.rejoin_damping
+        if stay >= longest:
+            self._evictions, self._period = 0, 0.0
+        self._before = self._evictions, self._period
+        self._troubled.clear()
+        if self._paused_at > self._heard_at - PAUSE_MEMORY * self._interval:
+            return None
+        self._evictions += 1
+        is_brief = stay < BRIEF_STAY * self._interval
+        if self._period or self._evictions >= (DAMPED_FROM if is_brief else ALWAYS_DAMPED_FROM):
+            self._period = min(max(FIRST_PERIOD * self._interval, GROWTH * max(self._period, stay)), longest)
+        probation = Probation(self._context, self._evictions, self._period) if self._period else None
+        return None if probation is None or probation.is_needed else probation
+
+    def draw_pause(self) -> float:
+        """Return the seconds until the first check of the links. The jitter spreads the checks of a group."""
+        context = self._context
+        return (
+            context.settings.join_backoff * (4 if self._evictions == 2 else 1) * (0.5 + context.rng.random())
+        )
+
+    def on_ack(self, ack: ProbeAck) -> None:
+        """Take a member's word on the network."""
+        if ack.size and not ack.quorum_lost and self._context.is_known(ack.sender):
+            self._troubled[ack.sender] = ack.troubled
+
+    def pardon(self) -> bool:
+        """Take the last eviction back if most members blame the network, and return whether they do."""
+        # a single one may only share this process' fault
+        if is_pardoned := sum(self._troubled.values()) > max(1, len(self._troubled) // 2):
+            self._evictions, self._period = self._before
+        return is_pardoned

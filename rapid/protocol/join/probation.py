@@ -1,0 +1,155 @@
+"""The probation of a repeatedly evicted process: its links must work for a period, without interruption."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from math import ceil, inf
+
+from rapid.detection.failure_detector import FailureDetector, WindowedDetector
+from rapid.overlay.configuration import SEATED_VOTERS, Configuration
+from rapid.overlay.member import Endpoint
+from rapid.protocol.context import ANY_NODE, Context
+from rapid.protocol.join.rejoin_check import FIRST_SEQUENCE, LONGEST_PAUSE, find_observers, rejoin_targets
+from rapid.protocol.messages import ConfigurationRequest, Probe, ProbeAck
+from rapid.protocol.outputs import Discover
+
+PACE = 2
+"""The probe intervals between two rounds, as between the probes of an idle member."""
+MEMBERS_PER_INTERVAL = 10
+"""The view is fetched at most once in a probe interval for so many members, which bounds that traffic."""
+
+
+class Probation:
+    """Probes the future observers, and begins the period anew whenever they would remove this process.
+
+    It is stricter than they are, so that a marginal link does not pass by chance: each lost message counts,
+    and one failure less suffices. It follows the ``view``, because an observer that has failed is as silent
+    as one behind a broken link. ``due`` is the next time to :meth:`wake`.
+    """
+
+    def __init__(self, context: Context, evictions: int, period: float) -> None:
+        assert context.configuration is not None, "it was evicted"
+        self._context, self._settings = context, context.settings
+        self.evictions, self._period = evictions, period
+        self.due = self._ends = inf
+        self.informant: Endpoint | None = None
+        """The member that was last asked for its view."""
+        self._fetch_at = -inf
+        self._sequence = 2 * FIRST_SEQUENCE
+        self._probed: Sequence[Endpoint] = ()
+        """The peers of the present round; none between two rounds."""
+        self._asked: dict[int, Endpoint] = {}
+        self._has_quorum = self._has_ended = False
+        """Whether an answer to this round shows a working cluster, and whether one shows a lost one."""
+        self._prober: Endpoint | None = None
+        self._detectors: dict[Endpoint, FailureDetector] = {}
+        self._wider: Sequence[Endpoint] = ()
+        """Further peers for the next round, in case all observers are gone."""
+        self._follow(context.configuration)
+
+    @property
+    def remaining(self) -> float:
+        """The seconds for which the links must still work."""
+        return max(0.0, min(self._period, self._ends - self._context.now))
+
+    @property
+    def reason(self) -> str:
+        """Why this process stays out."""
+        return (
+            f"it was evicted {self.evictions} times in a row, so its links must work for another "
+            f"{ceil(self.remaining)} s without interruption"
+        )
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether the cluster has too few voters to do without this one."""
+        return self._context.preferred.votes and self.view.voter_count - len(self.view.seats) < SEATED_VOTERS
+
+    def begin(self, now: float) -> None:
+        """Begin the period."""
+        self._context.stats["rejoins_damped"] += 1
+        self.due, self._ends = now, now + self._period
+
+    def on_ack(self, ack: ProbeAck, now: float) -> None:
+        """Count an answer to this round, and fetch the view of a member that has a newer one."""
+        if ack.sequence not in self._asked:
+            return
+        if ack.passed is not False:
+            del self._asked[ack.sequence]
+        context, view = self._context, self.view
+        if ack.cluster_id != view.cluster_id or (ack.quorum_lost and ack.version >= view.version):
+            self._has_ended = True
+        elif ack.size and not ack.quorum_lost:
+            self._has_quorum = True
+            if ack.version > view.version and now >= self._fetch_at:
+                self.informant = ack.sender
+                self._fetch_at = now + self._settings.probe_interval * ack.size / MEMBERS_PER_INTERVAL
+                request = ConfigurationRequest(context.me, view.cluster_id, None, context.node_id)
+                context.outbox.send(ack.sender, request)
+
+    def on_view(self, view: Configuration) -> None:
+        """Take the answer of the ``informant``."""
+        if view.cluster_id == self.view.cluster_id and view.version > self.view.version:
+            self._follow(view)
+
+    def on_probed(self, sender: Endpoint) -> None:
+        """Ask this member too after an interruption, since its view may be newer than any known one."""
+        self._prober = sender
+
+    def wake(self, now: float) -> bool:
+        """Begin or judge a round, and return whether the probation is over."""
+        if now < self.due:
+            return False
+        if not self._probed or now > self.due + self._settings.probe_timeout:
+            # after a pause of this process, the answers may still be unread
+            self._has_quorum = self._has_ended = False
+            self._probe((*self._detectors, *self._wider), now)
+            return False
+        if self.is_needed or (self._has_ended and not self._has_quorum):
+            return True  # a cluster that has ended may need this process to found the next one
+        missed = [peer for peer in self._asked.values() if peer in self._detectors]
+        for observer in self._probed:
+            if observer in self._detectors:
+                self._detectors[observer].record(observer not in missed, now)
+        if self._would_remove([observer for observer, one in self._detectors.items() if one.faulty]):
+            self._interrupt(now)
+        elif self._would_remove(missed):
+            self._probe(missed, now)
+        else:
+            self._ends = min(self._ends, now + self._period)
+            self._probed, self.due = (), min(now + PACE * self._settings.probe_interval, self._ends)
+            return now >= self._ends
+        return False
+
+    def _follow(self, view: Configuration) -> None:
+        self.view = view
+        self._observers = find_observers(self._context, view)
+        make = WindowedDetector(self._settings.detector_window, max(1, self._settings.detector_failures - 1))
+        self._detectors = {observer: self._detectors.get(observer) or make() for observer in self._observers}
+
+    def _would_remove(self, reporters: Sequence[Endpoint]) -> bool:
+        """Return whether reports of these observers count. As in the cut detector, a single one's do not."""
+        rings = sum(observer in reporters for observer in self._observers)
+        return rings >= self._settings.l and len(reporters) >= min(2, len(self._detectors))
+
+    def _interrupt(self, now: float) -> None:
+        context = self._context
+        context.stats["probations_restarted"] += self._ends < inf
+        context.outbox.put(Discover())
+        self._detectors = {}
+        self._follow(self.view)
+        self._wider = (*rejoin_targets(context, self.view.endpoints), self._prober or context.me)
+        self._ends, self._probed, self.due = inf, (), now + LONGEST_PAUSE * self._settings.probe_interval
+
+    def _probe(self, peers: Iterable[Endpoint], now: float) -> None:
+        context = self._context
+        self._probed = [peer for peer in dict.fromkeys(peers) if peer != context.me]
+        self._asked, self._wider = dict(enumerate(self._probed, self._sequence)), ()
+        self._sequence += len(self._asked)
+        is_checked = context.observer_checks.is_checked
+        applicant = replace(context.preferred, node_id=context.node_id) if is_checked else None
+        for sequence, peer in self._asked.items():
+            probe = Probe(context.me, ANY_NODE, sequence, *context.position(), applicant=applicant)
+            context.outbox.send(peer, probe)
+        self.due = now + self._settings.probe_timeout
