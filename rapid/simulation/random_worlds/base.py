@@ -99,11 +99,19 @@ class RandomWorld(ABC):
             if world.now > until:
                 world.violated("rest", f"{restless[0]} keeps changing its view; {world.summary()}")
 
+    def await_recovery(self, condition: Callable[[], bool], timeout: float = RECOVERY_TIMEOUT) -> bool:
+        """Run until the condition holds, and return whether it does. Flap damping extends the timeout."""
+        world = self.world
+        if world.run_until(condition, timeout):
+            return True
+        damped = [one for one in world.live if one.membership is None and one.node.stats["rejoins_damped"]]
+        return bool(damped) and world.run_until(condition, world.settings.rejoin_damping)
+
     def settle_by(self, problem: Callable[[], str | None], until: float | None = None) -> None:
         """Wait until ``problem`` returns None. Raises :class:`InvariantViolation` after a timeout."""
         world = self.world
         wait = RECOVERY_TIMEOUT if until is None else max(0.0, until - world.now)
-        if not world.run_until(lambda: problem() is None, wait):
+        if not self.await_recovery(lambda: problem() is None, wait):
             world.violated(
                 "liveness", f"not recovered within {RECOVERY_TIMEOUT} s: {problem()}; {world.summary()}"
             )

@@ -14,6 +14,7 @@ from rapid.simulation.random_worlds.dead_member import DEAD_MEMBER, DeadMember
 from rapid.simulation.random_worlds.durable_voters import DURABLE_VOTERS, DurableVoters
 from rapid.simulation.random_worlds.forcing import FORCING, FORCING_EXTRAS, Forcing
 from rapid.simulation.random_worlds.intruder import INTRUDER, Intruder
+from rapid.simulation.random_worlds.lasting_fault import LASTING_FAULT, LastingFault
 from rapid.simulation.random_worlds.left_behind import LEFT_BEHIND, LeftBehind
 from rapid.simulation.random_worlds.merging import MERGING, Merging
 from rapid.simulation.random_worlds.mistaken import MISTAKEN, Mistaken
@@ -32,7 +33,7 @@ from rapid.simulation.random_worlds.writing import WRITING, WritingFleet, Writin
 
 KIND_BY_REMAINDER: dict[int, type[RandomWorld]] = {
     2: OneFaulty,
-    4: OneFaulty,
+    4: LastingFault,
     14: DeadMember,
     36: OldFaults,
     7: Merging,
@@ -89,6 +90,7 @@ ALL_FAULTS = (
     *CROWDS,
     *OVERLOADED,
     *DEAD_MEMBER,
+    *LASTING_FAULT,
     *PLANNED_STOPS,
 )
 """The names of all faults in all kinds of worlds."""

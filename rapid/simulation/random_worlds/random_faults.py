@@ -187,7 +187,7 @@ class RandomFaults(RandomWorld):
     def _agree(self) -> None:
         """Wait for agreement. It must be reached if the newest view has a quorum."""
         world = self.world
-        if not world.run_until(world.agreed, RECOVERY_TIMEOUT):
+        if not self.await_recovery(world.agreed):
             if world.newest is None or world.has_quorum(world.newest):
                 world.violated("liveness", f"no agreement within {RECOVERY_TIMEOUT} s: {world.summary()}")
             world.counts["clusters_without_quorum"] += 1

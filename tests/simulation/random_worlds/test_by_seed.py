@@ -15,6 +15,7 @@ from rapid.simulation.random_worlds.dead_member import DeadMember
 from rapid.simulation.random_worlds.durable_voters import DurableVoters
 from rapid.simulation.random_worlds.forcing import Forcing
 from rapid.simulation.random_worlds.intruder import Intruder
+from rapid.simulation.random_worlds.lasting_fault import LastingFault
 from rapid.simulation.random_worlds.left_behind import LeftBehind
 from rapid.simulation.random_worlds.merging import Merging
 from rapid.simulation.random_worlds.mistaken import Mistaken
@@ -58,6 +59,7 @@ KINDS = [
     Crowds,
     Overloaded,
     DeadMember,
+    LastingFault,
     PlannedStops,
 ]
 BUDGET = 20
