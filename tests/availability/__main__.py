@@ -15,7 +15,7 @@ import sys
 import tarfile
 from math import inf
 from pathlib import Path
-from statistics import median
+from statistics import mean, median
 
 from rapid.deprecated.moved import MODULES
 from tests.availability import work
@@ -25,13 +25,18 @@ from tests.compat.releases import COMMITS
 ROOT = Path(__file__).parents[2]
 BUILD = ROOT / "build/availability"
 HERE = "main"
-COUNTS = {"evictions": "healthy removed", "interruptions": "interrupted", "floods": "flooded"}
+COUNTS = {
+    "evictions": "healthy removed",
+    "interruptions": "interrupted",
+    "floods": "flooded",
+    "quorum losses": "quorum losses",
+}
 TOLERANCE = 1.15
 LEGEND = f"""
 A time is the median for which a faulty member stayed, with the longest in parentheses and the median of the
 views until then; "stays" is over a minute. Counts are sums over {{seeds}} seeds, and left out where they are
-0: healthy members that were removed, lost leases of healthy owners, members that flooded their gossip, and
-runs that did not heal unaided.
+0: healthy members that were removed, lost leases of healthy owners, members that flooded their gossip,
+reports of a lost quorum, and runs that did not heal unaided.
 "!" marks more than {TOLERANCE} times the best release's time, or more healthy members removed."""
 
 
@@ -124,6 +129,8 @@ def format_cell(runs):
             parts.append(f"{views:g} view{'s' * (views != 1)}")
         if 0 < stays.count(inf) < len(stays):
             parts.append(f"stays in {stays.count(inf)} of {len(stays)}")
+    if "members" in runs[0]:
+        parts.append(f"{mean(one['members'] for one in runs):.2f} members on average")
     if "frames" in runs[0]:
         parts.append(f"{median(one['frames'] for one in runs):.1f} frames/s each")
     for name, text in COUNTS.items():

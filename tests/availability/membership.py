@@ -7,6 +7,7 @@ from functools import partial
 from math import inf
 from random import Random
 
+from rapid import QuorumLost
 from rapid.simulation import ANY, Flap, Link, Uniform, World
 
 WAIT = 60.0
@@ -115,6 +116,20 @@ def tell(size, faulty, before, strike, seed):
     return figures
 
 
+def endure(size, noise, seed):
+    """Measure the view and the quorum for ten minutes of noise, in which evictions repeat."""
+    world, _ = form(size, seed)
+    lost, sizes = [], []
+    world.subscribe(lambda member, event: lost.extend([member] * isinstance(event, QuorumLost)))
+    noise(world, seconds=0.0)
+    for _ in range(600):
+        world.run(1.0)
+        sizes.append(world.newest.size)
+    world.heal()
+    healed = world.run_until(lambda: world.agreed() and world.newest.size == size, HEALS_WITHIN)
+    return {"members": sum(sizes) / len(sizes), "quorum losses": len(lost), "healed": healed}
+
+
 FAULTS = {
     "1 of 10 is killed": (10, 1, kill),
     "1 of 10 loses power": (10, 1, power_off),
@@ -144,4 +159,11 @@ STORIES = {
     "1 of 10 loses power, at 30 % TCP loss": partial(tell, 10, 1, NOISE, power_off),
     "10 healthy, at 10 % message loss": partial(tell, 10, 0, partial(lose, 0.1, tcp=False), None),
     **{f"{size} healthy, at 30 % TCP loss": partial(tell, size, 0, NOISE, None) for size in (3, 5, 10, 30)},
+    **{
+        f"ten minutes of {percent} % TCP loss among {size}": partial(
+            endure, size, partial(lose, percent / 100, tcp=True)
+        )
+        for percent in (30, 40)
+        for size in (3, 5)
+    },
 }
