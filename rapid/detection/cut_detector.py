@@ -441,7 +441,14 @@ class CutDetector:
             if self.has_multiple_reporters(reports):
                 return True
             single |= reports.reporters
-        return bool(single) and not single <= {process[0] for process in self._removable}
+        return bool(single) and not self._are_doomed(single)
+
+    def _are_doomed(self, members: set[Endpoint]) -> bool:
+        """Return whether the next cut removes all of these members."""
+        return members <= {process[0] for process in self._removable}
+
+    def _is_suppressed(self, reports: SubjectReports) -> bool:
+        return reports.suppressed and not self.is_actionable(reports)
 
     def _is_unreachable(self, reports: SubjectReports) -> bool:
         """Return whether a majority of the voters has probed the subject without an answer.
@@ -511,7 +518,7 @@ class CutDetector:
             return by_count
         if reports.expired:
             return STABLE if reports.removes else IGNORED
-        if reports.dismissed or (reports.suppressed and not self.is_actionable(reports)):
+        if reports.dismissed or self._is_suppressed(reports):
             return IGNORED
         return UNSTABLE
 

@@ -117,9 +117,7 @@ class Delays:
         """
         subject, late = edge.subject.endpoint, 0.0
         if is_silent and self._may_queue(now):
-            is_new = edge.misses_allowed == INITIAL_MISSES_ALLOWED
-            is_first = (is_new and self._probe_lag(now)) or (edge.streak and self.skipped_probes(now))
-            late = now - edge.sent_at if is_first else self._late[subject] / 4
+            late = now - edge.sent_at if self._is_first_busy_miss(edge, now) else self._late[subject] / 4
         self._set_late(subject, late, now)
 
     # -- probes
@@ -200,6 +198,10 @@ class Delays:
         """Return whether overload explains late answers. If all timers are punctual, the network is slow."""
         return now <= self._busy_at + 2 * self._longest
 
+    def _is_first_busy_miss(self, edge: Edge, now: float) -> bool:
+        is_new = edge.misses_allowed == INITIAL_MISSES_ALLOWED
+        return bool((is_new and self._probe_lag(now)) or (edge.streak and self.skipped_probes(now)))
+
     def _add_lag(self, seconds: float, now: float) -> None:
         if ACCURACY < (lag := min(seconds, self._limit)) >= self._recent_lag(now):
             self._worst, self._worst_at = lag, now
@@ -207,13 +209,19 @@ class Delays:
     def _set_late(self, subject: Endpoint, seconds: float, now: float) -> None:
         self._late[subject] = late = min(max(0.0, seconds), self._longest)
         if late or self._lateness:
-            # among few members, a slow minority can be most of this member's subjects
-            minority = self.links.minority if self._size < self._settings.k else 0
-            worst_first = sorted(self._late.values(), reverse=True)
-            self._lateness = max(worst_first[max(len(worst_first) // 2, minority) :], default=0.0)
-            self._peak, self._peak_at = max(self.queueing, self._recall_queueing(now)), now
-            is_queued = self._may_queue(now) and self._lateness >= LEAST_QUEUEING * self._limit
-            self.queueing = self._lateness if is_queued else 0.0
+            self._update_lateness(now)
+
+    def _update_lateness(self, now: float) -> None:
+        worst_first = sorted(self._late.values(), reverse=True)
+        self._lateness = max(worst_first[max(len(worst_first) // 2, self._slow_minority) :], default=0.0)
+        self._peak, self._peak_at = max(self.queueing, self._recall_queueing(now)), now
+        is_queued = self._may_queue(now) and self._lateness >= LEAST_QUEUEING * self._limit
+        self.queueing = self._lateness if is_queued else 0.0
+
+    @property
+    def _slow_minority(self) -> int:
+        """How many late subjects show no lag. Among few members, a minority can be most of the subjects."""
+        return self.links.minority if self._size < self._settings.k else 0
 
     def _recent_lag(self, now: float) -> float:
         return self._fade(self._worst, now - self._worst_at, HALF_LIFE)

@@ -97,6 +97,13 @@ class Edge:
         oldest = min(self.unanswered, default=0)
         return now - self.unanswered[oldest] if 0 < sequence < oldest else None
 
+    def forgive_miss(self) -> bool:
+        """Use up one of the misses that a new subject is allowed. Return whether one was left."""
+        if not self.misses_allowed:
+            return False
+        self.misses_allowed -= 1
+        return True
+
     def record(self, answered: bool, now: float, interval: float) -> None:
         """Record an outcome, at the time of the edge's own clock; see :class:`FailureDetector`."""
         self.failure_detector.record(answered, self.outcomes * interval + min(now - self.sent_at, interval))

@@ -195,8 +195,7 @@ class LinkQuality:
         if self.may_be_stalled(subject, now):
             return True
         history = self._histories.get(subject) or _History()
-        limit = min(history.silent_since + self._patience, history.failing_since + 2 * self._patience)
-        if history.is_at_fault or now >= limit:
+        if history.is_at_fault or now >= self._limit_excuse(history):
             return False
         return history.trouble < WORSE * self.measure_noise(now, subject, reported_at)
 
@@ -210,7 +209,7 @@ class LinkQuality:
         """
         ordinary = self._find_ordinary(besides)
         troubles = [history.trouble for history in ordinary if history.trouble]
-        if len(troubles) < len(ordinary) // 4 or sum(troubles) < LEAST_NOISE:
+        if _is_calm(troubles, len(ordinary)):
             return 0.0
         since = self._find_onset(besides, now, reported_at)
         return sum(troubles) / len(ordinary) if self._lasts(ordinary, since, now) else 0.0
@@ -239,6 +238,10 @@ class LinkQuality:
             self._degraded = 2 * late > len(histories)
         return self._degraded
 
+    def _limit_excuse(self, history: _History) -> float:
+        """Return when noise stops excusing a subject."""
+        return min(history.silent_since + self._patience, history.failing_since + 2 * self._patience)
+
     def _find_onset(self, subject: Endpoint | None, now: float, reported_at: float | None) -> float:
         """Return when a subject's trouble began: with its silence, or with the misses that make a report."""
         if reported_at is not None:
@@ -248,18 +251,11 @@ class LinkQuality:
         return min((history.silent_since, now, *history.missed_at))
 
     def _find_ordinary(self, besides: Endpoint | None) -> list[_History]:
-        """Return the other subjects, without a faulty group such as a slow zone.
-
-        That group has ``WORSE`` times the trouble of the rest. Packet loss often spares a few subjects by
-        chance, so the smaller the rest is, the more trouble the group needs, unless most of it is slow.
-        """
+        """Return the other subjects, without a faulty group such as a slow zone."""
         others = [history for subject, history in self._histories.items() if subject != besides]
         others.sort(key=lambda other: other.trouble)
         for rest in range(1, len(others)):
-            group, least = others[rest:], others[rest].trouble
-            if least >= WORSE * max(1, others[rest - 1].trouble) and (
-                rest * least >= WINDOW or 2 * sum(other.is_slow for other in group) > len(group)
-            ):
+            if _is_faulty_group(others, rest):
                 return others[:rest]
         return others
 
@@ -271,3 +267,24 @@ class LinkQuality:
         if sum(history.timely for history in histories) < PROOF:
             since = -inf
         return any(history.late_at > max(since, now - self._window) for history in histories)
+
+
+def _is_calm(troubles: Collection[int], subjects: int) -> bool:
+    """Return whether too few of these subjects have trouble, or too little, to call it noise."""
+    return len(troubles) < subjects // 4 or sum(troubles) < LEAST_NOISE
+
+
+def _is_faulty_group(by_trouble: list[_History], rest: int) -> bool:
+    """Return whether the subjects after the first ``rest`` have ``WORSE`` times the trouble of those.
+
+    Packet loss often spares a few subjects by chance, so the smaller the rest is, the more trouble the group
+    needs, unless most of it is slow.
+    """
+    least = by_trouble[rest].trouble
+    return least >= WORSE * max(1, by_trouble[rest - 1].trouble) and (
+        rest * least >= WINDOW or _is_mostly_slow(by_trouble[rest:])
+    )
+
+
+def _is_mostly_slow(group: Collection[_History]) -> bool:
+    return 2 * sum(history.is_slow for history in group) > len(group)

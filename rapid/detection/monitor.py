@@ -26,6 +26,8 @@ connection, which costs as much as six answered probes."""
 STABLE_AFTER = 4
 """Consecutive answers after which a subject is probed in every other interval. Without this, an idle cluster
 sends two thirds more messages."""
+STABLE_PERIOD = 2
+"""The intervals from one probe of such a subject to the next."""
 BACKOFF_AFTER = 2
 """The probes of a faulty, silent subject that keep the usual pace, so that a short outage ends promptly."""
 LONGEST_PAUSE = 3
@@ -163,7 +165,7 @@ class Monitor:
             edge = self.edges.get(endpoint)
             if edge is None or edge.subject.node_id != subject.node_id or endpoint in returned:
                 edge = Edge(subject, rings, self._make_failure_detector(), first_probe)
-                edge.starts_slowly = joined > slow_start.SLOW_START
+                edge.starts_slowly = slow_start.is_needed(joined)
             edge.subject, edge.rings = subject, rings  # it may have been updated
             edges[endpoint] = edge
         kept = {endpoint for endpoint, edge in edges.items() if self.edges.get(endpoint) is edge}
@@ -235,12 +237,7 @@ class Monitor:
         """
         if now - self.due > self._settings.probe_timeout:
             self._stats["stalls"] += 1
-        if voting and self._delays.skipped_probes(now):
-            deferrals = inf
-        elif collecting or now < self._change_expected_until:
-            deferrals = MAX_SKIPPED_PROBES
-        else:
-            deferrals = 1 if changing else 0
+        deferrals = self._choose_deferral(now, changing, collecting, voting)
         while self._heap and self._heap[0][0] <= now:
             at, _, edge = heappop(self._heap)
             if edge.at == at and self.edges.get(edge.subject.endpoint) is edge:
@@ -343,6 +340,13 @@ class Monitor:
         if edge is not None and (is_asked or edge.starts_slowly) and (edge.streak or not edge.outcomes):
             self.probe_soon(endpoint, now)
 
+    def _choose_deferral(self, now: float, changing: bool, collecting: bool, voting: bool) -> float:
+        if voting and self._delays.skipped_probes(now):
+            return inf
+        if collecting or now < self._change_expected_until:
+            return MAX_SKIPPED_PROBES
+        return 1 if changing else 0
+
     def _is_reportable(self, edge: Edge, now: float) -> bool:
         return edge.replaced or (edge.faulty and self._delays.blames(edge.subject.endpoint, now))
 
@@ -412,13 +416,18 @@ class Monitor:
         edge.record(True, now, interval)
         endpoint = edge.subject.endpoint
         self._links.record(endpoint, edge.sent_at, answered=True, late=self._delays.is_late(endpoint))
-        skipped = self._delays.skipped_probes(now)
-        if skipped and edge.streak >= STABLE_AFTER:
-            skipped = min(skipped + 1, MAX_SKIPPED_PROBES)  # on top of the interval that it always skips
+        skipped = self._count_skipped(edge, now)
         # probe all stable subjects in the same intervals, so that the process wakes less often
-        every = 2 if edge.streak >= STABLE_AFTER and not skipped else 1
+        every = STABLE_PERIOD if edge.streak >= STABLE_AFTER and not skipped else 1
         after = edge.sent_at + (skipped + 0.5) * interval + self._delays.probe_pause
         self._idle_until(edge, max(now, self._next_tick(after, every)))
+
+    def _count_skipped(self, edge: Edge, now: float) -> int:
+        """Return how many intervals lag adds before the next probe of a subject that has answered."""
+        skipped = self._delays.skipped_probes(now)
+        if skipped and edge.streak >= STABLE_AFTER:
+            return min(skipped + 1, MAX_SKIPPED_PROBES)  # on top of the interval that it always skips
+        return skipped
 
     def _fail(self, edge: Edge, reason: AlertReason, now: float) -> None:
         """Record a failed probe unless the subject is excused, schedule the next one, and report a faulty
@@ -432,26 +441,31 @@ class Monitor:
         if edge.misses_allowed and now < self._restart_grace_until and may_resume(edge.subject):
             self._idle_until(edge, max(now, edge.sent_at + settings.probe_interval))
             return
-        if refused or not edge.misses_allowed:
+        if refused or not edge.forgive_miss():
             self._record_failure(edge, reason, now)
-        else:
-            edge.misses_allowed -= 1
         backs_off = reason is AlertReason.SILENT and (edge.faulty or edge.repeats)
         edge.repeats = edge.repeats + 1 if backs_off else 0
         is_reportable = self._is_reportable(edge, now)
-        if refused and not is_reportable:
-            until = edge.sent_at + settings.probe_retry
-        elif stable and reason is AlertReason.SILENT:
-            until = now
-        else:
-            repeats = edge.repeats - BACKOFF_AFTER
-            skipped = SKIPPED_PER_REFUSAL * self._delays.skipped_probes(now) if refused else 0
-            until = edge.sent_at + settings.probe_interval * (backoff(1, repeats, LONGEST_PAUSE) + skipped)
-        self._idle_until(edge, max(now, until))
+        self._idle_until(
+            edge, self._after_failure(edge, reason, now, was_stable=stable, is_reportable=is_reportable)
+        )
         if is_reportable:
             failing = sum(other.outcomes > 0 and not other.streak for other in self.edges.values())
             # a subject with a state file keeps the time of the batch for its restart
             self._steps.append(Faulty(edge, refused and failing == 1 and not may_resume(edge.subject)))
+
+    def _after_failure(
+        self, edge: Edge, reason: AlertReason, now: float, *, was_stable: bool, is_reportable: bool
+    ) -> float:
+        """Return when to probe a subject whose probe has just failed."""
+        settings, refused = self._settings, reason is AlertReason.REFUSED
+        if refused and not is_reportable:
+            return max(now, edge.sent_at + settings.probe_retry)
+        if was_stable and reason is AlertReason.SILENT:
+            return now
+        intervals = backoff(1, edge.repeats - BACKOFF_AFTER, LONGEST_PAUSE)
+        skipped = SKIPPED_PER_REFUSAL * self._delays.skipped_probes(now) if refused else 0
+        return max(now, edge.sent_at + settings.probe_interval * (intervals + skipped))
 
     def _start_next(self, probed: Edge, now: float) -> None:
         """End an edge's turn in the slow start.

@@ -37,6 +37,11 @@ def stagger(spread: float, interval: float, share: float) -> float:
     return min(spread, LONGEST_DELAY * interval) + interval - share * min(spread, 2 * interval)
 
 
+def is_needed(joined: int) -> bool:
+    """Return whether a member connects to one subject at a time after so many have joined."""
+    return joined > SLOW_START
+
+
 def find_next(edges: Iterable[Edge]) -> Edge | None:
     """Return the edge whose turn it is; None while one is connecting, or all have been probed."""
     waiting = [edge for edge in edges if edge.starts_slowly]

@@ -1,40 +1,39 @@
-"""Switches rules off in the running library, by recompiling the functions that hold them."""
+"""Switches rules off in the running library, by overriding the methods and constants that hold them.
+
+An override takes the original, and returns its replacement.
+"""
 
 from __future__ import annotations
-import __future__
 
 import inspect
 import pkgutil
-import textwrap
 from contextlib import contextmanager
+from unittest import mock
 
 
-def find_function(name):
-    found = pkgutil.resolve_name(f"rapid.{name}")
-    return getattr(found, "fget", found)
+def becomes(value):
+    """Override a constant or a property."""
+    return lambda original: value
 
 
-def compile_without(function, rules):
-    source = textwrap.dedent(inspect.getsource(function))
-    for rule in rules:
-        if source.count(rule.text) != 1:
-            raise LookupError(f"{rule.function} does not have {rule.text!r} exactly once")
-        source = source.replace(rule.text, rule.without)
-    defined = {}
-    code = compile(source, "<without a rule>", "exec", __future__.annotations.compiler_flag)
-    exec(code, function.__globals__, defined)
-    new = defined[function.__name__]
-    return getattr(new, "fget", new).__code__
+def returns(value):
+    """Override a method with one that only returns this value."""
+    return lambda original: lambda *arguments, **named: value
+
+
+def called_with(**fixed):
+    """Override a method with one that has these keyword arguments, whatever its caller passes."""
+
+    def override(original):
+        inspect.signature(original).bind_partial(**fixed)
+        return lambda *arguments, **named: original(*arguments, **named | fixed)
+
+    return override
 
 
 @contextmanager
-def switch_off(*rules):
-    before = {function: function.__code__ for function in (find_function(rule.function) for rule in rules)}
-    try:
-        for function in before:
-            own = [rule for rule in rules if find_function(rule.function) is function]
-            function.__code__ = compile_without(function, own)
+def switch_off(rule):
+    path, _, name = f"rapid.{rule.target}".rpartition(".")
+    owner = pkgutil.resolve_name(path)
+    with mock.patch.object(owner, name, rule.override(getattr(owner, name))):
         yield
-    finally:
-        for function, code in before.items():
-            function.__code__ = code

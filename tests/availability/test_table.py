@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import pkgutil
 import re
 
 import pytest
@@ -13,7 +14,7 @@ from tests.availability import ablation
 from tests.availability.__main__ import main, use_former_paths
 from tests.availability.membership import form
 from tests.availability.rules import RULES
-from tests.availability.switch import compile_without, find_function
+from tests.availability.switch import switch_off
 from tests.availability.tell import STORIES, tell
 from tests.worlds.availability import measure
 
@@ -112,8 +113,9 @@ def test_a_rule_is_switched_off_for_one_column(capsys) -> None:
 def test_each_rule_can_be_switched_off_and_stands_in_the_readme() -> None:
     readme = (table.ROOT / "tests/availability/README.md").read_text()
     for rule in RULES:
-        function = find_function(rule.function)
-        assert compile_without(function, [rule]) != compile_without(function, []), rule.name
+        original = pkgutil.resolve_name(f"rapid.{rule.target}")
+        with switch_off(rule):
+            assert pkgutil.resolve_name(f"rapid.{rule.target}") != original, rule.name
         assert rule.story in STORIES
         assert f"| {rule.name} | {rule.story} |" in readme
 
