@@ -22,6 +22,7 @@ class Edge:
         "at",
         "ended_by",
         "failed_by",
+        "is_urgent",
         "misses_allowed",
         "failure_detector",
         "outcomes",
@@ -62,8 +63,10 @@ class Edge:
         """The number of consecutive probes that the subject has missed silently since it became faulty."""
         self.misses_allowed: int = INITIAL_MISSES_ALLOWED
         """The number of unanswered probes still to ignore because the subject is new."""
-        self.deferred: float = 0
-        """By how many intervals the next probe was deferred; infinite when it is urgent."""
+        self.deferred: int = 0
+        """By how many intervals the next probe was deferred."""
+        self.is_urgent: bool = False
+        """The next probe must not be deferred."""
         self.starts_slowly: bool = False
         """The first probe waits for those of other new edges, or is unanswered; see :mod:`slow_start`."""
         self.acked: bool = False

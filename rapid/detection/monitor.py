@@ -1,40 +1,24 @@
-"""Monitors this member's subjects: when to probe each, and which are faulty."""
+"""Probes this member's subjects, and finds those that are faulty (paper section 4.1)."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Sequence
 from heapq import heappop, heappush
-from math import floor, inf
+from math import inf
 from random import Random
 from typing import NamedTuple
 
 from rapid.detection import slow_start
 from rapid.detection.alert import AlertReason
-from rapid.detection.backoff import backoff
-from rapid.detection.delays import MAX_SKIPPED_PROBES, Delays
+from rapid.detection.delays import Delays
 from rapid.detection.edge import IDLE, PROBED, PROBED_TWICE, Edge
 from rapid.detection.failure_detector import FailureDetectorFactory
+from rapid.detection.pacing import STABLE_AFTER, Deferral, Pacing, backs_off
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Endpoint, NodeId, may_resume
 from rapid.settings import Settings
-
-SKIPPED_PER_REFUSAL = 2
-"""How many times as many probes are skipped of a subject that is reported for refusing them. Each opens a
-connection, which costs as much as six answered probes."""
-STABLE_AFTER = 4
-"""Consecutive answers after which a subject is probed in every other interval. Without this, an idle cluster
-sends two thirds more messages."""
-STABLE_PERIOD = 2
-"""The intervals from one probe of such a subject to the next."""
-BACKOFF_AFTER = 2
-"""The probes of a faulty, silent subject that keep the usual pace, so that a short outage ends promptly."""
-LONGEST_PAUSE = 3
-"""The most intervals between two probes of such a subject. It then gets fewer than when it was reliable."""
-TIMEOUT_PER_MEMBER = 0.01
-"""Seconds of ``probe_timeout`` for each member that shares a tick. A group that runs on one machine must
-finish its burst of probes well within the timeout."""
 
 
 class ProbeSubject(NamedTuple):
@@ -69,28 +53,15 @@ NOTHING: Sequence[Step] = ()
 
 
 class Monitor:
-    """Decides when to probe each subject, and which edges are faulty.
+    """Probes each subject, and decides which edges are faulty.
 
     Each input returns the steps that follow from it, in order. ``due`` is the next time to :meth:`wake`.
 
-    - All subjects are probed together, once an interval. One that has answered ``STABLE_AFTER`` times in a
-      row is probed in every other interval, because probes are most of what an idle member costs. When it
-      does not answer, it is probed again at once, and then in each interval. So a silent subject is found
-      faulty half an interval later than with all probes.
-    - Members that are given the same instant as ``tick_origin`` probe at the same ticks, in groups of
-      bounded size, so that a subject answers several observers in one wake-up. The origin only shifts the
-      ticks: with any value, or none, the intervals and timeouts are the same.
-    - While the view is ``changing``, the probe of such a subject, or of a new one without a miss, waits
-      for one interval. It waits up to ``MAX_SKIPPED_PROBES`` intervals during the phases that normally take
-      a fraction of one: after a refused connection, and while ``collecting``. Where many processes share a
-      machine, this leaves the processor to those that have to agree. While it is ``voting``, a busy member
-      sends only urgent probes; the tree's timeouts bound that phase.
+    - :class:`Pacing` gives the time of each probe.
     - A probe that is not answered within half of the timeout is sent once more, so that one lost message does
       not count as a failure. With ``checks`` the application checks the subject's health for each probe as
       well, and the probe succeeds only when both succeed in time.
-    - A faulty subject that stays silent may be overloaded, so its probes back off and are not resent.
-    - A refused connection means that the process has ended. The edge is then probed every ``probe_retry``
-      seconds until the failure detector decides. After that, lag makes these costly probes rare.
+    - A faulty subject that stays silent may be overloaded, so its probes are not resent.
     - :class:`Delays` lengthens the timeouts and pauses of a busy member, and decides whether to blame the
       subject of a faulty edge.
     """
@@ -112,19 +83,14 @@ class Monitor:
         self._stats = Counter[str]() if stats is None else stats
         self._delays = Delays(settings) if delays is None else delays
         self._links = self._delays.links
+        self._pacing = Pacing(settings, self._delays, rng.random(), tick_origin)
         self._size = 0
         self._steps: list[Step] = []
         """The steps produced so far by the current input, in order."""
         self._heap: list[tuple[float, int, Edge]] = []
         self._order = 0
         self._sequence = 0
-        self._tick_origin = tick_origin
-        self._share = rng.random()
-        """This member's place among the possible phases, from 0 to 1."""
-        self._phase = self._share * settings.probe_interval
         self._restart_grace_until = -inf
-        self._change_expected_until = -inf
-        """A healthy subject has refused a connection, so its removal is likely to begin by then."""
         self._seats: list[Endpoint] = []
         """The voters outside the view. One that returns starts with a new history, like any joiner."""
         self.edges: dict[Endpoint, Edge] = {}
@@ -149,14 +115,14 @@ class Monitor:
         ``others`` are probed as well, and never reported. ``after_failure`` says that the view has removed a
         failed member: a busy member then goes on deferring probes, while the decision reaches the others.
         """
-        self._align(configuration.size)
+        self._pacing.align(configuration.size)
         self._size = configuration.size
         watched = configuration.subjects(me) if me in configuration else ()
         returned = {endpoint for endpoint in self._seats if endpoint in configuration}
         self._seats = [seat.endpoint for seat in configuration.seats]
-        first_probe = self._schedule_first_probes(joined, now)
+        first_probe = self._pacing.after_join(joined, now)
         if after_failure:  # only a probe can cause the next such view, so the deferrals cannot add up
-            first_probe = max(first_probe, self._next_tick(now + self._defer_while_busy(now)))
+            first_probe = max(first_probe, self._pacing.defer_while_busy(self.edges.values(), now))
         edges: dict[Endpoint, Edge] = {}
         for endpoint in dict.fromkeys((*watched, *others)):
             subject = configuration.participant(endpoint)
@@ -172,23 +138,6 @@ class Monitor:
         self._delays.watch(self._size, kept, edges.keys() - kept)
         self.edges = edges
         self._rebuild_heap()
-
-    def _schedule_first_probes(self, joined: int, now: float) -> float:
-        """Return when to probe new subjects. After a bulk join, members begin in turn."""
-        interval = self._settings.probe_interval
-        if (spread := slow_start.estimate_spread(joined, interval)) <= interval:
-            return self._next_tick(now + spread)
-        return now + slow_start.stagger(spread, interval, self._share)
-
-    def _defer_while_busy(self, now: float) -> float:
-        """Defer the probes of reliable subjects anew, in proportion to the lag. Return for how long."""
-        seconds = self._delays.skipped_probes(now) * self._settings.probe_interval
-        if seconds:
-            self._change_expected_until = now + seconds
-            for edge in self.edges.values():
-                if edge.deferred < inf:
-                    edge.deferred = 0
-        return seconds
 
     def await_restarts(self, now: float) -> None:
         """Do not report subjects with state files that have never answered, for the next ``quorum_timeout``.
@@ -215,7 +164,7 @@ class Monitor:
         edge = self.edges[endpoint] = Edge(old.subject, old.rings, self._make_failure_detector(), now)
         edge.misses_allowed = 1  # it has just been heard from, and only the connection is new
         self._delays.watch(self._size, self.edges.keys() - {endpoint}, (endpoint,))
-        self._schedule(edge, self._next_tick(now))
+        self._schedule(edge, self._pacing.next_tick(now))
         return True
 
     def stop(self) -> None:
@@ -237,11 +186,11 @@ class Monitor:
         """
         if now - self.due > self._settings.probe_timeout:
             self._stats["stalls"] += 1
-        deferrals = self._choose_deferral(now, changing, collecting, voting)
+        deferral = self._pacing.choose_deferral(now, changing, collecting, voting)
         while self._heap and self._heap[0][0] <= now:
             at, _, edge = heappop(self._heap)
             if edge.at == at and self.edges.get(edge.subject.endpoint) is edge:
-                self._advance(edge, deferrals, now)
+                self._advance(edge, deferral, now)
         return self._take_steps()
 
     def on_answered(self, endpoint: Endpoint, node_id: NodeId, sequence: int, now: float) -> Sequence[Step]:
@@ -291,7 +240,7 @@ class Monitor:
         if edge is None:
             return NOTHING
         if edge.streak:
-            self._change_expected_until = now + self._settings.probe_interval
+            self._pacing.expect_change(now)
         if edge.phase != IDLE:
             self._fail(edge, AlertReason.REFUSED, now)
         elif not self._is_reportable(edge, now):
@@ -326,7 +275,7 @@ class Monitor:
         """Probe this subject as soon as the retry interval allows."""
         edge = self.edges.get(endpoint)
         if edge is not None and edge.phase == IDLE:
-            edge.deferred = inf
+            edge.is_urgent = True
             at = max(now, edge.sent_at + self._settings.probe_retry)
             if at < edge.at:
                 self._idle_until(edge, at)
@@ -339,13 +288,6 @@ class Monitor:
         edge = self.edges.get(endpoint)
         if edge is not None and (is_asked or edge.starts_slowly) and (edge.streak or not edge.outcomes):
             self.probe_soon(endpoint, now)
-
-    def _choose_deferral(self, now: float, changing: bool, collecting: bool, voting: bool) -> float:
-        if voting and self._delays.skipped_probes(now):
-            return inf
-        if collecting or now < self._change_expected_until:
-            return MAX_SKIPPED_PROBES
-        return 1 if changing else 0
 
     def _is_reportable(self, edge: Edge, now: float) -> bool:
         return edge.replaced or (edge.faulty and self._delays.blames(edge.subject.endpoint, now))
@@ -362,10 +304,10 @@ class Monitor:
         steps, self._steps = self._steps, []
         return steps
 
-    def _advance(self, edge: Edge, deferrals: float, now: float) -> None:
+    def _advance(self, edge: Edge, deferral: Deferral, now: float) -> None:
         """Take an edge's next step: start a probe, resend it, or count it as failed."""
         if edge.phase == IDLE:
-            if self._defers(edge, deferrals, now):
+            if self._pacing.defers(edge, self.edges.values(), deferral, now):
                 self._schedule(edge, edge.at + self._settings.probe_interval)
             else:
                 self._start_probe(edge, now)
@@ -373,22 +315,10 @@ class Monitor:
             edge.phase = PROBED_TWICE
             # counted from now, so that a delay of this process does not shorten the time for the subject
             self._schedule(edge, now + self._delays.answer_timeout(now))
-            if not edge.acked and edge.repeats <= BACKOFF_AFTER and self._delays.may_resend(edge):
+            if not edge.acked and not backs_off(edge) and self._delays.may_resend(edge):
                 self._steps.append(ProbeSubject(edge))
         else:
             self._fail(edge, edge.missing, now)
-
-    def _defers(self, edge: Edge, deferrals: float, now: float) -> bool:
-        """Return whether a due probe waits for another interval, and count that."""
-        if edge.deferred == inf:
-            return False
-        if deferrals == inf or (edge.starts_slowly and edge is not slow_start.find_next(self.edges.values())):
-            return True
-        is_reliable = edge.streak >= STABLE_AFTER or 0 < edge.streak == edge.outcomes
-        # a connection may reveal a further failure, so only a busy member puts it off
-        is_costly = edge.starts_slowly and self._delays.skipped_probes(now) > 0
-        edge.deferred += 1
-        return (is_reliable or is_costly) and edge.deferred <= deferrals
 
     def _start_probe(self, edge: Edge, now: float) -> None:
         # every probe of this process has its own number, so that answers cannot be mixed up
@@ -397,7 +327,7 @@ class Monitor:
         edge.sent_at = edge.unanswered[edge.sequence] = now
         if len(edge.unanswered) > STABLE_AFTER:
             del edge.unanswered[next(iter(edge.unanswered))]
-        edge.deferred, edge.acked = 0, False
+        edge.deferred, edge.is_urgent, edge.acked = 0, False, False
         edge.passed = not self._checks
         edge.phase = PROBED
         self._schedule(edge, now + self._delays.answer_timeout(now))
@@ -412,74 +342,45 @@ class Monitor:
         if edge.starts_slowly:
             edge.streak = STABLE_AFTER  # all edges of the cluster are new, and would double its probes
             self._start_next(edge, now)
-        interval = self._settings.probe_interval
-        edge.record(True, now, interval)
+        edge.record(True, now, self._settings.probe_interval)
         endpoint = edge.subject.endpoint
         self._links.record(endpoint, edge.sent_at, answered=True, late=self._delays.is_late(endpoint))
-        skipped = self._count_skipped(edge, now)
-        # probe all stable subjects in the same intervals, so that the process wakes less often
-        every = STABLE_PERIOD if edge.streak >= STABLE_AFTER and not skipped else 1
-        after = edge.sent_at + (skipped + 0.5) * interval + self._delays.probe_pause
-        self._idle_until(edge, max(now, self._next_tick(after, every)))
-
-    def _count_skipped(self, edge: Edge, now: float) -> int:
-        """Return how many intervals lag adds before the next probe of a subject that has answered."""
-        skipped = self._delays.skipped_probes(now)
-        if skipped and edge.streak >= STABLE_AFTER:
-            return min(skipped + 1, MAX_SKIPPED_PROBES)  # on top of the interval that it always skips
-        return skipped
+        self._idle_until(edge, self._pacing.after_success(edge, now))
 
     def _fail(self, edge: Edge, reason: AlertReason, now: float) -> None:
-        """Record a failed probe unless the subject is excused, schedule the next one, and report a faulty
-        edge."""
-        settings = self._settings
-        self._delays.on_failure(edge, now, is_silent=reason is AlertReason.SILENT)
+        """Record a failed probe unless it is excused, schedule the next one, and report a faulty edge."""
+        is_silent, refused = reason is AlertReason.SILENT, reason is AlertReason.REFUSED
+        self._delays.on_failure(edge, now, is_silent=is_silent)
         if edge.starts_slowly:
             self._start_next(edge, now)
-        stable, edge.streak = edge.streak >= STABLE_AFTER, 0
-        refused = reason is AlertReason.REFUSED
-        if edge.misses_allowed and now < self._restart_grace_until and may_resume(edge.subject):
-            self._idle_until(edge, max(now, edge.sent_at + settings.probe_interval))
+        was_stable, edge.streak = edge.streak >= STABLE_AFTER, 0
+        if self._may_be_restarting(edge, now):
+            self._idle_until(edge, max(now, edge.sent_at + self._settings.probe_interval))
             return
         if refused or not edge.forgive_miss():
             self._record_failure(edge, reason, now)
-        backs_off = reason is AlertReason.SILENT and (edge.faulty or edge.repeats)
-        edge.repeats = edge.repeats + 1 if backs_off else 0
+        edge.repeats = edge.repeats + 1 if is_silent and (edge.faulty or edge.repeats) else 0
         is_reportable = self._is_reportable(edge, now)
-        self._idle_until(
-            edge, self._after_failure(edge, reason, now, was_stable=stable, is_reportable=is_reportable)
-        )
+        at = self._pacing.after_failure(edge, reason, now, was_stable=was_stable, is_reportable=is_reportable)
+        self._idle_until(edge, at)
         if is_reportable:
-            failing = sum(other.outcomes > 0 and not other.streak for other in self.edges.values())
-            # a subject with a state file keeps the time of the batch for its restart
-            self._steps.append(Faulty(edge, refused and failing == 1 and not may_resume(edge.subject)))
+            self._steps.append(Faulty(edge, refused and self._fails_alone(edge)))
 
-    def _after_failure(
-        self, edge: Edge, reason: AlertReason, now: float, *, was_stable: bool, is_reportable: bool
-    ) -> float:
-        """Return when to probe a subject whose probe has just failed."""
-        settings, refused = self._settings, reason is AlertReason.REFUSED
-        if refused and not is_reportable:
-            return max(now, edge.sent_at + settings.probe_retry)
-        if was_stable and reason is AlertReason.SILENT:
-            return now
-        intervals = backoff(1, edge.repeats - BACKOFF_AFTER, LONGEST_PAUSE)
-        skipped = SKIPPED_PER_REFUSAL * self._delays.skipped_probes(now) if refused else 0
-        return max(now, edge.sent_at + settings.probe_interval * (intervals + skipped))
+    def _may_be_restarting(self, edge: Edge, now: float) -> bool:
+        """Return whether :meth:`await_restarts` excuses this subject."""
+        return edge.misses_allowed > 0 and now < self._restart_grace_until and may_resume(edge.subject)
+
+    def _fails_alone(self, edge: Edge) -> bool:
+        """Return whether no other subject is failing, so that the report need not wait for a batch."""
+        failing = sum(other.outcomes > 0 and not other.streak for other in self.edges.values())
+        # a subject with a state file keeps the time of the batch for its restart
+        return failing == 1 and not may_resume(edge.subject)
 
     def _start_next(self, probed: Edge, now: float) -> None:
-        """End an edge's turn in the slow start.
-
-        With L observers connected, the root learns of any failure and asks the others. So from then on, a
-        busy member skips as many intervals between its connections as between its probes.
-        """
-        probed.starts_slowly = False
-        interval = self._settings.probe_interval
-        turn = min(slow_start.ROUND_TRIPS * (now - probed.sent_at), interval)
-        if sum(not edge.starts_slowly for edge in self.edges.values()) >= self._settings.l:
-            turn += self._delays.skipped_probes(now) * interval
-        if (edge := slow_start.find_next(self.edges.values())) is not None and edge.deferred < inf:
-            self._schedule(edge, max(now, probed.sent_at + turn))
+        """End an edge's turn in the slow start."""
+        probed.starts_slowly, edges = False, self.edges.values()
+        if (edge := slow_start.find_next(edges)) is not None and not edge.is_urgent:
+            self._schedule(edge, self._pacing.after_turn(probed, edges, now))
 
     def _record_failure(self, edge: Edge, reason: AlertReason, now: float) -> None:
         endpoint, refused = edge.subject.endpoint, reason is AlertReason.REFUSED
@@ -493,18 +394,6 @@ class Monitor:
             else:
                 self._links.record(endpoint, edge.sent_at, answered=unhealthy, healthy=not unhealthy)
         edge.failed_by, edge.refused_at = reason, now if refused else inf
-
-    def _align(self, size: int) -> None:
-        """Take the phase of this member's group. The groups divide the period of stable subjects evenly."""
-        if self._tick_origin is not None:
-            period = 2 * self._settings.probe_interval
-            groups = 1 + floor(size * TIMEOUT_PER_MEMBER / self._settings.probe_timeout)
-            self._phase = self._tick_origin % period + floor(self._share * groups) / groups * period
-
-    def _next_tick(self, after: float, every: int = 1) -> float:
-        """Return this member's next probe time. Probing all subjects together saves wake-ups."""
-        interval = every * self._settings.probe_interval
-        return self._phase + (floor((after - self._phase) / interval) + 1) * interval
 
     def _idle_until(self, edge: Edge, until: float) -> None:
         edge.phase = IDLE

@@ -7,6 +7,7 @@ from math import inf
 from typing import NamedTuple
 from unittest import mock
 
+from rapid.detection.pacing import Deferral
 from rapid.protocol.epoch.reinforcement import UNOPPOSED
 from tests.availability.switch import becomes, called_with, returns
 
@@ -44,6 +45,7 @@ def ignore_queueing(original):
 
 SKIPPED = returns(None)
 MONITOR = "detection.monitor.Monitor."
+PACING = "detection.pacing.Pacing."
 DELAYS = "detection.delays.Delays."
 LINKS = "detection.link_quality.LinkQuality."
 DETECTOR = "detection.cut_detector.CutDetector."
@@ -63,20 +65,20 @@ PROBES = [
     ),
     Rule(
         "Reliable subjects get half the probes.",
-        "detection.monitor.STABLE_PERIOD",
+        "detection.pacing.STABLE_PERIOD",
         becomes(1),
         "10 are idle",
         "messages",
     ),
     Rule(
         "A reliable subject's first miss is retried at once.",
-        MONITOR + "_after_failure",
+        PACING + "after_failure",
         called_with(was_stable=False),
         "a silent host among 5, with probe_interval=5",
     ),
     Rule(
         "A refusal is retried soon.",
-        MONITOR + "_after_failure",
+        PACING + "after_failure",
         called_with(is_reportable=True),
         "killed/quiet/5",
     ),
@@ -96,7 +98,7 @@ PROBES = [
     ),
     Rule(
         "Probes of a faulty subject back off.",
-        "detection.monitor.LONGEST_PAUSE",
+        "detection.pacing.LONGEST_PAUSE",
         becomes(1),
         "3 voters of 40 stall",
         "messages",
@@ -117,7 +119,7 @@ PROBES = [
 ]
 OVERLOAD = [
     Rule("Lag lengthens timeouts.", "detection.delays.TIMEOUT_PER_LAG", becomes(0), KILLED, seeds=4),
-    Rule("Lag skips probes.", MONITOR + "_count_skipped", returns(0), SILENT, "messages"),
+    Rule("Lag skips probes.", PACING + "_count_skipped", returns(0), SILENT, "messages"),
     Rule(
         "Late answers count as lag.",
         DELAYS + "_update_lateness",
@@ -133,8 +135,8 @@ OVERLOAD = [
     ),
     Rule(
         "Probes wait during a view change.",
-        MONITOR + "_choose_deferral",
-        returns(0),
+        PACING + "choose_deferral",
+        returns(Deferral.NONE),
         "10 of 100 are killed, on two cores",
         "messages",
     ),
@@ -147,7 +149,7 @@ OVERLOAD = [
     ),
     Rule(
         "Under lag, a refusing subject is probed rarely.",
-        "detection.monitor.SKIPPED_PER_REFUSAL",
+        "detection.pacing.SKIPPED_PER_REFUSAL",
         becomes(0),
         "10 of 100 starved members are killed, with 5 voters",
         "messages",

@@ -6,7 +6,7 @@ from math import inf
 import pytest
 
 from rapid.detection.link_quality import WINDOW
-from rapid.detection.monitor import BACKOFF_AFTER, LONGEST_PAUSE
+from rapid.detection.pacing import BACKOFF_AFTER, LONGEST_PAUSE
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import NodeId
 from tests.detection.monitor_harness import LAN, Bench, at, member

@@ -7,7 +7,7 @@ from math import inf
 import pytest
 
 from rapid.detection.failure_detector import ConsecutiveDetector
-from rapid.detection.monitor import STABLE_AFTER
+from rapid.detection.pacing import STABLE_AFTER
 from rapid.overlay.member import NodeId
 
 from .monitor_harness import SLACK, Bench

@@ -17,7 +17,8 @@ from rapid.detection.failure_detector import (
     PhiAccrualDetector,
     WindowedDetector,
 )
-from rapid.detection.monitor import STABLE_AFTER, Monitor
+from rapid.detection.monitor import Monitor
+from rapid.detection.pacing import STABLE_AFTER
 from rapid.detection.subject_reports import ring_bits
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import Member, NodeId

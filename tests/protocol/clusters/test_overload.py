@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from rapid.detection import monitor
+from rapid.detection import pacing
 from rapid.protocol.lease import keeper, own_lease
 from rapid.protocol.messages import GossipBatch, Probe
 from rapid.protocol.outputs import Installed
@@ -42,7 +42,7 @@ def test_stalled_voters_get_about_their_idle_load() -> None:
 
 
 def test_the_check_finds_probes_that_do_not_back_off(monkeypatch) -> None:
-    monkeypatch.setattr(monitor, "BACKOFF_AFTER", 10**6)
+    monkeypatch.setattr(pacing, "BACKOFF_AFTER", 10**6)
     assert load_while_stalled() > 1.8
 
 
