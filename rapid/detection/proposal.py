@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Sequence
+from math import inf
 
 from rapid.detection.subject_reports import (
     UP,
@@ -21,8 +22,47 @@ from rapid.overlay.member import (
     Member,
     level_of,
 )
-from rapid.overlay.steps import Work, portions
+from rapid.overlay.steps import Computation, Work, portions
 from rapid.overlay.summaries import have_packed_offers
+
+
+class CutBuilder:
+    """Runs :func:`build_cut` in steps, so that a large cut does not block the member.
+
+    ``max_failures`` is the most voters that one cut removes as failed; None for any number. When more seem to
+    have failed, no quorum is left to agree on it, so the alerts are out of date. The cut is then an epoch
+    reset: an empty cut, which keeps the members and discards the alerts.
+    """
+
+    def __init__(self, configuration: Configuration, max_failures: int | None) -> None:
+        self._configuration = configuration
+        self._max_failures = inf if max_failures is None else max_failures
+        self._building: Computation[Cut | None] | None = None
+        self.passed_over: set[Endpoint] = set()
+        """The members that a cut makes voters only if it has no others."""
+        self.cut: Cut | None = None
+        """The result, once no step is left."""
+
+    @property
+    def is_building(self) -> bool:
+        return self._building is not None
+
+    def begin(
+        self, subjects: Sequence[SubjectReports], writes: Iterable[Value], reported: Iterable[Endpoint]
+    ) -> None:
+        """Begin the cut of these subjects and writes. The ``reported`` members may have failed as well."""
+        doubtful = self.passed_over.union(reported)
+        self._building = Computation(
+            build_cut(self._configuration, subjects, writes, doubtful, self._max_failures)
+        )
+
+    def advance(self) -> bool:
+        """Run one step, and return whether it was the last."""
+        assert self._building is not None, "the cut was begun"
+        if not self._building.advance():
+            return False
+        self.cut, self._building = self._building.result, None
+        return True
 
 
 def build_cut(

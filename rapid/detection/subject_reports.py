@@ -1,6 +1,11 @@
-"""The reports of one subject, by ring."""
+"""The reports of one subject, by ring.
+
+Unlike in the paper, an observer can withdraw its report, so that past faults do not add up.
+"""
 
 from __future__ import annotations
+
+from collections.abc import Container
 
 import xxhash
 
@@ -66,6 +71,11 @@ class SubjectReports:
         """A noisy network explains its reports. It blocks no proposal, but H reports still remove it."""
 
     @property
+    def key(self) -> Process:
+        subject = self.subject
+        return update_of(subject) if self.change is UPDATED else (subject.endpoint, subject.node_id)
+
+    @property
     def rings(self) -> int:
         """The rings on which the subject is reported now."""
         return self.down | self.leaving
@@ -92,6 +102,14 @@ class SubjectReports:
         """The observers that report the subject now; an inferred ring has no reporter."""
         rings = self.down | self.leaving
         return {ring_observer for ring, ring_observer in enumerate(self.ring_observers) if rings >> ring & 1}
+
+    def infer_rings(self, failed: Container[Endpoint]) -> int:
+        """Return the rings without a report whose observers are among the ``failed``."""
+        inferred = 0
+        for observer, held in (self.observers or rings_by_observer(self.ring_observers)).items():
+            if observer in failed:
+                inferred |= held
+        return inferred & ~self.rings
 
     def new_rings(self, alert: Alert) -> int:
         """Return the rings on which this alert supersedes the known report."""

@@ -1,4 +1,4 @@
-"""The H/L rule of the paper (section 4.2), without any of our additions."""
+"""The three classes into which the watermarks H and L divide the subjects (paper section 4.2)."""
 
 from __future__ import annotations
 
@@ -17,10 +17,3 @@ class Stability(Enum):
 
 
 IGNORED, UNSTABLE, STABLE = Stability.IGNORED, Stability.UNSTABLE, Stability.STABLE
-
-
-def classify(rings: int, high: int, low: int) -> Stability:
-    """Classify a subject that is reported on so many rings, by the watermarks H and L."""
-    if rings >= high:
-        return STABLE
-    return UNSTABLE if rings >= low else IGNORED

@@ -49,6 +49,7 @@ PACING = "detection.pacing.Pacing."
 DELAYS = "detection.delays.Delays."
 LINKS = "detection.link_quality.LinkQuality."
 DETECTOR = "detection.cut_detector.CutDetector."
+CREDIBILITY = "detection.credibility.Credibility."
 EPOCH = "protocol.epoch.epoch.Epoch."
 TREE = "protocol.epoch.convergecast.Convergecast."
 KILLED, SILENT = "5 of 50 starved members are killed", "5 of 50 starved members lose power"
@@ -297,7 +298,7 @@ NETWORK = [
 CUTS = [
     Rule(
         "A failure needs two reporters.",
-        DETECTOR + "has_multiple_reporters",
+        CREDIBILITY + "has_multiple_reporters",
         returns(True),
         "one link among 3 is broken",
         "evictions",
@@ -305,7 +306,7 @@ CUTS = [
     ),
     Rule(
         "A reported observer counts for less.",
-        DETECTOR + "_has_trusted_quota",
+        CREDIBILITY + "_has_trusted_quota",
         returns(True),
         "a rack of 4 in 20 receives nothing",
         "evictions",
@@ -313,7 +314,7 @@ CUTS = [
     Rule("A doomed reporter blocks nothing.", DETECTOR + "_are_doomed", returns(False), "one-way/quiet/5"),
     Rule(
         "Unconfirmed reports are suppressed.",
-        DETECTOR + "_is_suppressed",
+        "detection.verdicts.Verdicts._is_suppressed",
         returns(False),
         "a kill among 5 beside a broken link",
     ),

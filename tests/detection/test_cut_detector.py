@@ -425,7 +425,9 @@ def test_several_faulty_members_have_no_other_removed_by_their_reports(accused_f
         detector.propose()
     held_up = detector.unstable
     assert len(held_up) >= 3
-    assert not any(detector.is_actionable(reports) for reports in held_up), "else they would be echoed"
+    assert not any(detector.credibility.is_actionable(reports) for reports in held_up), (
+        "else they would be echoed"
+    )
     for reports in held_up:
         detector.suppress(reports)
     cut = detector.propose()
@@ -439,9 +441,9 @@ def test_reports_by_faulty_members_alone_are_not_echoed_until_others_report() ->
     detector = CutDetector(view, 9, 3)
     blame(detector, view, rack)
     said = [reports for reports in detector.unstable if len(reports.reporters) > 1]
-    assert all(detector.is_actionable(reports) for reports in said), "who says so seems well"
+    assert all(detector.credibility.is_actionable(reports) for reports in said), "who says so seems well"
     report_all(detector, view, rack)
-    assert not any(detector.is_actionable(reports) for reports in said)
+    assert not any(detector.credibility.is_actionable(reports) for reports in said)
 
     def well(reports: SubjectReports) -> list[Endpoint]:
         seem_well = set(view.endpoints) - set(detector.failing) - {member.endpoint for member in rack}

@@ -14,6 +14,7 @@ from random import Random
 import pytest
 
 from rapid.detection.alert import Alert, AlertReason, Status
+from rapid.detection.credibility import Credibility
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports, ring_bits
 from rapid.overlay.configuration import Configuration
@@ -69,7 +70,7 @@ def who_goes(view: Configuration, alerts: Iterable[Alert], h: int = H, low: int 
     for _ in range(2):  # reinforcement: echo it, then take the silent observers for gone
         for reports in detector.unstable:
             subject = reports.subject.endpoint
-            if not detector.is_actionable(reports):
+            if not detector.credibility.is_actionable(reports):
                 detector.suppress(reports)
                 look()
                 continue
@@ -207,13 +208,13 @@ def test_the_check_finds_implicit_alerts_that_count_as_reporters(monkeypatch: py
         return {watcher for ring, watcher in enumerate(reports.ring_observers) if reports.covered >> ring & 1}
 
     monkeypatch.setattr(SubjectReports, "reporters", property(reporters))
-    monkeypatch.setattr(CutDetector, "is_actionable", CutDetector._has_trusted_quota)
+    monkeypatch.setattr(Credibility, "is_actionable", Credibility._has_trusted_quota)
     with pytest.raises(AssertionError):
         hold_for_all(address_sets(5, 100))
 
 
 def test_the_check_finds_a_single_report_that_removes_a_member(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(CutDetector, "has_multiple_reporters", lambda detector, reports: True)
+    monkeypatch.setattr(Credibility, "has_multiple_reporters", lambda credibility, reports: True)
     with pytest.raises(AssertionError):
         hold_for_all(address_sets(3, 10))
 

@@ -53,14 +53,14 @@ def test_reports_by_observers_that_are_reported_on_as_many_rings_are_not_actiona
     case = Case()
     for observer in case.observers[:L]:
         case.report(observer, Status.DOWN, range(rings))
-    assert case.detector.is_actionable(case.reports) is is_actionable
+    assert case.detector.credibility.is_actionable(case.reports) is is_actionable
 
 
 def test_reports_by_observers_that_leave_are_actionable() -> None:
     case = Case()
     for observer in case.observers[:L]:
         case.report(observer, Status.LEAVING, range(L + 1))
-    assert case.detector.is_actionable(case.reports)
+    assert case.detector.credibility.is_actionable(case.reports)
 
 
 def test_an_implicit_alert_is_dropped_when_its_grounds_are_no_longer_actionable() -> None:

@@ -58,25 +58,27 @@ def test_a_majority_of_the_voters_confirms_the_report_of_one_observer(voters: in
     """Of more than 32 voters, the first 32 probe."""
     reported = Reported(voters)
     reported.detector.add(reported.unreached(*range(enough - 1)))
-    assert not reported.detector.has_multiple_reporters(reported.reports)
+    assert not reported.detector.credibility.has_multiple_reporters(reported.reports)
     reported.detector.add(reported.unreached(enough - 1))
-    assert reported.detector.has_multiple_reporters(reported.reports)
-    assert reported.detector.is_actionable(reported.reports)
+    assert reported.detector.credibility.has_multiple_reporters(reported.reports)
+    assert reported.detector.credibility.is_actionable(reported.reports)
     reported.detector.add(reported.unreached(0, revision=1))
-    assert not reported.detector.has_multiple_reporters(reported.reports), "one has reached it again"
+    assert not reported.detector.credibility.has_multiple_reporters(reported.reports), (
+        "one has reached it again"
+    )
 
 
 def test_the_only_voter_needs_another_observer_that_reports_the_member() -> None:
     reported = Reported(1)
     reported.detector.add(reported.unreached(0))
-    assert reported.detector.has_multiple_reporters(reported.reports)
+    assert reported.detector.credibility.has_multiple_reporters(reported.reports)
     alone = CutDetector(reported.view, h=9, l=1)
     alone.add(reported.unreached(0))
     observers = reported.view.observers(reported.subject.endpoint)
     voter = reported.view.voters[0]
     if rings := ring_bits(observers, voter):
         alone.add(Alert(voter, reported.subject, Status.DOWN, rings))
-        assert not alone.has_multiple_reporters(alone.unstable[0])
+        assert not alone.credibility.has_multiple_reporters(alone.unstable[0])
 
 
 def test_the_only_voter_that_reaches_nobody_needs_no_other_observer() -> None:
@@ -86,7 +88,7 @@ def test_the_only_voter_that_reaches_nobody_needs_no_other_observer() -> None:
     for one in others:
         detector.add(Alert(voter, one, Status.DOWN, ring_bits(view.observers(one.endpoint), voter)))
         detector.add(Alert(None, one, Status.UNREACHABLE, 1))
-    assert all(detector.has_multiple_reporters(reports) for reports in detector.unstable)
+    assert all(detector.credibility.has_multiple_reporters(reports) for reports in detector.unstable)
     assert detector.reported == [one.endpoint for one in others]
 
 
@@ -245,7 +247,7 @@ def test_an_update_or_a_join_waits_for_its_observers_like_a_removal() -> None:
     detector.add(Alert(None, update, Status.UPDATED, 0b111))
     detector.add(Alert(None, member(9), Status.UP, 0b111))
     assert [reports.subject for reports in detector.unstable] == [update, member(9)]
-    assert all(detector.is_actionable(reports) for reports in detector.unstable)
+    assert all(detector.credibility.is_actionable(reports) for reports in detector.unstable)
     detector.add(Alert(None, update, Status.UPDATED, (1 << K) - 1))
     detector.add(Alert(None, member(9), Status.UP, (1 << K) - 1))
     cut = detector.propose()

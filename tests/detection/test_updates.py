@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rapid.detection.alert import Alert, Status
-from rapid.detection.cut_detector import FEW_MEMBERS, CutDetector
+from rapid.detection.cut_detector import CutDetector
+from rapid.detection.routine_changes import FEW_MEMBERS
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
@@ -236,6 +237,6 @@ def test_in_a_hurry_one_report_suffices_for_a_leave_from_a_small_cluster(
     view = configuration(size)
     subject, detector = view.members[0], CutDetector(view, H, L)
     detector.add(Alert(view.observers(subject.endpoint)[0], subject, status, 1))
-    assert (detector.propose(), detector.has_routine_changes) == (None, passes)
+    assert (detector.propose(), bool(detector.routine)) == (None, passes)
     detector.hurry()
     assert (detector.propose() is not None) is passes

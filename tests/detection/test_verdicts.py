@@ -119,7 +119,7 @@ def test_objections_count_from_the_low_watermark_on(objections, is_opposed):
     detector = detector_after()
     reports = report(detector)
     report(detector, objections << 5, revision=1)
-    assert detector.is_opposed(reports) is is_opposed
+    assert detector.credibility.is_opposed(reports) is is_opposed
 
 
 @pytest.mark.parametrize(("rings", "is_opposed"), [(LOW >> 1, True), (LOW, False)])
@@ -130,7 +130,7 @@ def test_the_objection_of_an_observer_that_has_failed_since_does_not_count(rings
     report(detector, LOW << 5, revision=1)
     report(detector, rings, VIEW.member(observers[5]))
     report(detector, LOW, VIEW.member(observers[0]))
-    assert detector.is_opposed(reports) is is_opposed
+    assert detector.credibility.is_opposed(reports) is is_opposed
 
 
 def test_a_majority_of_the_voters_overrules_objections():
@@ -138,7 +138,7 @@ def test_a_majority_of_the_voters_overrules_objections():
     reports = report(detector)
     report(detector, LOW << 5, revision=1)
     detector.add(Alert(None, SUBJECT, Status.UNREACHABLE, (1 << 17) - 1))
-    assert not detector.is_opposed(reports)
+    assert not detector.credibility.is_opposed(reports)
 
 
 def test_hurried_updates_and_writes_pass_an_unstable_member_and_removals_do_not():

@@ -17,6 +17,7 @@ from rapid.consensus.instance import Instance, pick_value
 from rapid.consensus.quorum import classic_quorum, fast_quorum
 from rapid.consensus.statements import FAST, Accept, Promise, Rank
 from rapid.detection.alert import Alert, Status
+from rapid.detection.credibility import Credibility
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.failure_detector import FailureDetector
 from rapid.detection.subject_reports import ring_bits
@@ -188,7 +189,7 @@ def reports_of_suspects_count(plant: pytest.MonkeyPatch) -> None:
     def stands(*args: object) -> bool:
         return True
 
-    plant.setattr(CutDetector, "_has_trusted_quota", stands)
+    plant.setattr(Credibility, "_has_trusted_quota", stands)
 
 
 def cut_may_remove_a_majority(plant: pytest.MonkeyPatch) -> None:

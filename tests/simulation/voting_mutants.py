@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from rapid.consensus.instance import Instance
-from rapid.detection.cut_detector import CutDetector
+from rapid.detection.credibility import Credibility
 from rapid.detection.subject_reports import SubjectReports
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Removal
@@ -105,10 +105,10 @@ def failures_of_the_fleet_reset_the_epoch(plant: pytest.MonkeyPatch) -> None:
 def one_witness_is_enough(plant: pytest.MonkeyPatch) -> None:
     """What a single voter does not reach counts as unreachable."""
 
-    def is_unreachable(detector: CutDetector, reports: SubjectReports) -> bool:
+    def is_unreachable(credibility: Credibility, reports: SubjectReports) -> bool:
         return reports.unreached_by > 0
 
-    plant.setattr(CutDetector, "_is_unreachable", is_unreachable)
+    plant.setattr(Credibility, "is_unreachable", is_unreachable)
 
 
 def needed_voter_gives_up(plant: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from rapid.consensus.statements import NO_RANK
-from rapid.detection.cut_detector import CutDetector
+from rapid.detection.credibility import Credibility
 from rapid.detection.subject_reports import SubjectReports
 from rapid.overlay.member import Endpoint
 from rapid.protocol import acceptance, transitions
@@ -44,22 +44,22 @@ def single_observer_removes(plant: pytest.MonkeyPatch) -> None:
     def always(*args: object) -> bool:
         return True
 
-    plant.setattr(CutDetector, "has_multiple_reporters", always)
-    plant.setattr(CutDetector, "_has_trusted_quota", always)
+    plant.setattr(Credibility, "has_multiple_reporters", always)
+    plant.setattr(Credibility, "_has_trusted_quota", always)
 
 
 def inferred_reports_count_as_observers(plant: pytest.MonkeyPatch) -> None:
     """An inferred report counts like the report of another observer."""
 
-    def has_multiple_reporters(detector: CutDetector, tally: SubjectReports) -> bool:
+    def has_multiple_reporters(credibility: Credibility, tally: SubjectReports) -> bool:
         found = {watcher for ring, watcher in enumerate(tally.ring_observers) if tally.covered >> ring & 1}
         return not tally.removes or len(found) > 1 or len(found) == len(set(tally.ring_observers))
 
-    def is_actionable(detector: CutDetector, tally: SubjectReports) -> bool:
-        return detector._has_trusted_quota(tally)
+    def is_actionable(credibility: Credibility, tally: SubjectReports) -> bool:
+        return credibility._has_trusted_quota(tally)
 
-    plant.setattr(CutDetector, "has_multiple_reporters", has_multiple_reporters)
-    plant.setattr(CutDetector, "is_actionable", is_actionable)
+    plant.setattr(Credibility, "has_multiple_reporters", has_multiple_reporters)
+    plant.setattr(Credibility, "is_actionable", is_actionable)
 
 
 def reports_are_never_withdrawn(plant: pytest.MonkeyPatch) -> None:

@@ -139,7 +139,8 @@ class Proposer:
 
     def on_write(self, now: float) -> None:
         """Handle a write that the detector has just recorded."""
-        if len(self._detector.writes) == 1 and not self._delay.is_running and self._configuration.size > 1:
+        is_first = len(self._detector.routine.writes) == 1
+        if is_first and not self._delay.is_running and self._configuration.size > 1:
             # schedules write at the same instant; voters that wait for all of them propose the same cut
             self._delay.due = now + VOTER_WAIT * self._settings.gossip_interval
         self._restart_routine_timeout(now)
@@ -217,9 +218,8 @@ class Proposer:
 
     def _restart_routine_timeout(self, now: float) -> None:
         """Set the time at which updates and writes pass unstable subjects: when alerts have stopped."""
-        detector, settings = self._detector, self._settings
-        waits = self._hurries and detector.has_routine_changes and not detector.is_hurried
-        if waits and self._agreement.proposal is None:
+        routine, settings = self._detector.routine, self._settings
+        if self._hurries and routine and not routine.is_hurried and self._agreement.proposal is None:
             self._routine_since = min(self._routine_since, now)
             quiet = now + ROUTINE_WAIT * settings.batch_idle_window
             latest = self._routine_since + settings.batch_max_delay

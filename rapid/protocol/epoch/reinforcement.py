@@ -116,7 +116,7 @@ class Reinforcement:
             reports = detector.undecided(process)
             if reports is None:
                 detector.acquit(process)
-            elif not detector.is_actionable(reports):
+            elif not detector.credibility.is_actionable(reports):
                 self._stats["reports_suppressed"] += 1
                 detector.acquit(process)  # an earlier verdict rested on reports that are no longer credible
                 detector.suppress(reports)
@@ -140,7 +140,7 @@ class Reinforcement:
     def _review(self, watch: _Watch, reports: SubjectReports, now: float) -> None:
         needed, opposed = UNOPPOSED, False
         if self._measure_noise is not None and reports.removes and not reports.leaving:
-            opposed = self._detector.is_opposed(reports)
+            opposed = self._detector.credibility.is_opposed(reports)
             if self._measure_noise(now, reports.subject.endpoint, watch.began):
                 needed = UNOPPOSED_IN_NOISE
         watch.reviews += 1

@@ -54,7 +54,7 @@ class Writes:
         """Gossip this member's pending writes."""
         context, mine = self._context, self._configuration
         writes = context.writes.applicable(mine)
-        repeated = tuple(write for write in writes if write in self._detector.writes)
+        repeated = tuple(write for write in writes if write in self._detector.routine.writes)
         for write in writes:
             self.add(write, None, now)
         self.due = inf
@@ -71,7 +71,7 @@ class Writes:
 
     def add(self, write: Value, source: Endpoint | None, now: float) -> None:
         """Validate a write from a peer, or from this member for None, then record and gossip it."""
-        if write in self._detector.writes:
+        if write in self._detector.routine.writes:
             return
         if self._configuration.write_problem(write) is not None:
             self._context.stats["rejected:inapplicable_write"] += 1

@@ -9,7 +9,8 @@ import pytest
 
 from rapid.consensus.statements import FAST, NO_RANK, Accept, Prepare, Promise, Rank, Vote
 from rapid.detection.alert import Alert, Status
-from rapid.detection.cut_detector import JOINERS_LIMIT, CutDetector
+from rapid.detection.cut_detector import CutDetector
+from rapid.detection.tally import JOINERS_LIMIT
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, CutDigest, Removal

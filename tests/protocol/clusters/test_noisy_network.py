@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from rapid.detection.cut_detector import CutDetector
+from rapid.detection.credibility import Credibility
 from rapid.detection.link_quality import LinkQuality
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.simulation import ANY, Flap, Link, World
@@ -108,7 +108,7 @@ def test_an_unstable_member_that_most_observers_reach_stays_in_noise_and_blocks_
     assert members[5] in world.newest
 
 
-@pytest.mark.parametrize(("owner", "rule"), [(Epoch, "_objects"), (CutDetector, "is_opposed")])
+@pytest.mark.parametrize(("owner", "rule"), [(Epoch, "_objects"), (Credibility, "is_opposed")])
 def test_the_check_finds_objections_that_are_not_made_or_ignored(owner, rule, monkeypatch) -> None:
     monkeypatch.setattr(owner, rule, lambda *arguments: False)
     world, _ = unstable_in_noise()

@@ -142,23 +142,23 @@ def test_non_voters_and_members_beside_an_older_release_do_not_hurry(options):
     alone = blocked(**options)
     alone.hears(0.1, writes=(A,))
     alone.run(0.2 + LAN.batch_max_delay)
-    assert not alone.epoch.detector.is_hurried
+    assert not alone.epoch.detector.routine.is_hurried
 
 
 def test_a_failure_alone_hurries_nothing():
     alone = blocked()
     alone.run(0.2 + LAN.batch_max_delay)
-    assert not alone.epoch.detector.is_hurried
+    assert not alone.epoch.detector.routine.is_hurried
 
 
 def test_in_a_large_cluster_a_member_leaves_the_hurried_cut_to_the_root_at_first():
     alone = member(60, me=9)
     alone.hears(0.0, alerts=(alone.down(3, ALL >> 5), update(alone)), collected=True)
     alone.run(QUIET + LAN.fast_round_timeout - 0.01)
-    assert not alone.epoch.detector.is_hurried
+    assert not alone.epoch.detector.routine.is_hurried
     alone.hears(QUIET + LAN.fast_round_timeout, alerts=(update(alone),))  # the root's observers flood
     alone.run(QUIET + 3 * LAN.fast_round_timeout)
-    assert alone.epoch.detector.is_hurried
+    assert alone.epoch.detector.routine.is_hurried
 
 
 def test_two_members_wait_for_each_others_writes_too():

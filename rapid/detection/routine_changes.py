@@ -1,0 +1,40 @@
+"""Changes that need not wait for unstable subjects: updates, writes, and leaves from a small cluster.
+
+The paper has none of these. A member asks for its update itself, so further reports only serve to align the
+proposals. The same holds for a leave. Among few members, a leave that timed out while an observer is down
+could take the quorum with it.
+"""
+
+from __future__ import annotations
+
+from rapid.detection.alert import Status
+from rapid.detection.subject_reports import LEAVING, UPDATED, Process
+from rapid.overlay.agreed_values import Value
+
+FEW_MEMBERS = 7
+"""The largest cluster in which a leave does not wait for silent observers."""
+
+
+class RoutineChanges:
+    """The routine changes of one epoch, in a cluster of ``size`` members."""
+
+    def __init__(self, size: int) -> None:
+        self._size = size
+        self.requested: dict[Process, None] = {}
+        """The updates and leaves."""
+        self.writes: dict[Value, None] = {}
+        """The writes of agreed values that members have offered."""
+        self.is_hurried: bool = False
+        """Whether they pass the unstable subjects now, each on a single report."""
+
+    def __bool__(self) -> bool:
+        return bool(self.requested or self.writes)
+
+    def on_reported(self, process: Process, status: Status) -> None:
+        """Record the subject of a new alert, if its change is routine."""
+        if status is UPDATED or (status is LEAVING and self._size <= FEW_MEMBERS):
+            self.requested[process] = None
+
+    def passes(self, process: Process) -> bool:
+        """Return whether this subject is stable on any number of rings."""
+        return self.is_hurried and process in self.requested
