@@ -50,7 +50,7 @@ The states of a node
 Where the data is
 -----------------
 
-- ``Context`` holds what every part needs: the node's identity, settings, configuration and outbox.
+- ``Context`` holds what every part needs: the node's ``Identity``, settings, configuration and outbox.
 - ``Parts`` holds the state, and the components that outlive it, such as the ``Monitor``. Steps and
   transitions receive the ``Parts``. A component gets only the ``Context`` and the components that it uses.
 - ``Epoch`` holds the alerts, votes and timers of one configuration, and is replaced with it.

@@ -8,12 +8,14 @@ from contextlib import suppress
 from dataclasses import replace
 from math import inf
 from random import Random
+from typing import NamedTuple
 
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.delays import Delays
 from rapid.errors import MetadataError
+from rapid.overlay import marks
 from rapid.overlay.configuration import Configuration
-from rapid.overlay.member import LEVEL_KEY, PACKED_OFFERS, ClusterId, Endpoint, Member, NodeId
+from rapid.overlay.member import PACKED_OFFERS, ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.durable import DurableState
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.founding_rules import ClusterFacts, Rule, decide
@@ -31,28 +33,30 @@ from rapid.protocol.recovery.gathering import Gathering
 from rapid.protocol.recovery.lineage import Lineage
 from rapid.protocol.recovery.ranking import ClusterSummary
 from rapid.protocol.recovery.witness import Witness
-from rapid.settings import Settings
 
 ANY_NODE = NodeId(bytes(NodeId.SIZE))
 """The target of a probe that asks whichever process is at an address."""
-MARK_PREFIX = "rapid."
-"""Metadata keys with this prefix are the library's, and describe one process only."""
-
-Position = tuple[ClusterId | None, int, int, int, int, bool, bool, str, EmbargoNotice | None]
 
 
-class Context:
-    """The context of one node. Its parts read it; only transitions and new attempts to join change
-    ``configuration`` and ``member``."""
+class Position(NamedTuple):
+    """The epoch of a process: the fields that a :class:`Probe` and its answer share, in their order."""
+
+    cluster_id: ClusterId | None = None
+    version: int = 0
+    gossip_digest: int = 0
+    size: int = 0
+    failing: int = 0
+    quorum_lost: bool = False
+    recent: bool = False
+    cluster_name: str = ""
+    embargo: EmbargoNotice | None = None
+
+
+class Identity:
+    """This process as a member: what it is, what it was started as, and what it wants to become."""
 
     def __init__(self, me: Endpoint, rng: Random, options: NodeOptions) -> None:
-        self.me = me
-        self.options = options
-        settings = options.settings
-        self.settings: Settings = settings
-        self.rng = rng
-        self.outbox: Outbox = Outbox(options.cluster_name)
-        self.stats: Counter[str] = self.outbox.stats
+        self._rng, self._options = rng, options
         self.member: Member = Member(me, self.draw_node_id(), options.metadata, options.votes)
         """This process, as its cluster knows it or will know it."""
         self.arguments: Member = self.member
@@ -62,6 +66,57 @@ class Context:
         these, even if an earlier cluster promoted it to voter."""
         self.wanted: Member | None = None
         """The update that its cluster has not agreed on yet."""
+
+    def draw_node_id(self) -> NodeId:
+        return NodeId.draw(self._rng, self._options.level, durable=self._options.durable)
+
+    def resume(self, stored: DurableState) -> None:
+        """Take the identity of a stored state, and its updates of the arguments that have not changed."""
+        given, started, updated = self.arguments, stored.arguments, stored.preferred
+        if started is not None and updated is not None:
+            if marks.strip(started) == marks.strip(given):
+                with suppress(MetadataError):  # the marks leave no room, so the arguments hold
+                    self.preferred = replace(
+                        self.preferred, metadata=marks.strip(updated) | marks.select(given)
+                    )
+            if started.votes == given.votes:
+                self.preferred = replace(self.preferred, votes=updated.votes)
+        self.member = stored.member
+        self.wanted = replace(self.preferred, node_id=self.member.node_id)
+        with suppress(MetadataError):  # without the mark the cluster only stays at the older level
+            self.wanted = marks.add_level(self.wanted, self._options.level)
+
+    def renew(self) -> None:
+        """Take a new node id, and the preferred metadata and vote: the others then see a new process."""
+        self.member = replace(self.preferred, node_id=self.draw_node_id())
+
+    def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> None:
+        """Record an update of the application; None keeps a field. Raises :class:`MetadataError` first."""
+        preferred, wanted = (
+            replace(
+                member,
+                metadata=member.metadata if metadata is None else metadata,
+                votes=member.votes if votes is None else votes,
+            )
+            for member in (self.preferred, self.wanted or self.member)
+        )
+        self.wanted = marks.add_level(replace(wanted, node_id=self.member.node_id), self._options.level)
+        # the next cluster may have members that cannot read packed offers, so it gets them in an update
+        kept = {key: value for key, value in preferred.metadata.items() if key != PACKED_OFFERS}
+        self.preferred = replace(preferred, metadata=kept)
+
+
+class Context:
+    """The context of one node. Its parts read it; only transitions change ``configuration``."""
+
+    def __init__(self, me: Endpoint, rng: Random, options: NodeOptions) -> None:
+        self.me = me
+        self.options = options
+        self.settings = settings = options.settings
+        self.rng = rng
+        self.outbox: Outbox = Outbox(options.cluster_name)
+        self.stats: Counter[str] = self.outbox.stats
+        self.identity: Identity = Identity(me, rng, options)
         self.configuration: Configuration | None = None
         """The newest known configuration. This process may not be in it."""
         self.former_cluster: ClusterId | None = None
@@ -92,15 +147,18 @@ class Context:
         self.writes: OwnWrites = OwnWrites()
         self.absence: Absence = Absence(self)
         self.gathering: Gathering = Gathering(self)
-        self.witness: Witness | None = (
-            None if options.witness_wait is None else Witness(self, options.witness_wait)
-        )
+        wait = options.witness_wait
+        self.witness: Witness | None = None if wait is None else Witness(self, wait)
         self.observer_checks: ObserverChecks = ObserverChecks(me, own=options.checks)
         self._known_peers = KnownPeers()
 
     @property
+    def member(self) -> Member:
+        return self.identity.member
+
+    @property
     def node_id(self) -> NodeId:
-        return self.member.node_id
+        return self.identity.member.node_id
 
     @property
     def known_seeds(self) -> tuple[Endpoint, ...]:
@@ -116,46 +174,14 @@ class Context:
     @property
     def remembers(self) -> bool:
         """Whether this is a voter whose state file names a durable cluster. It never founds another."""
-        mine, votes = self.configuration, self.preferred.votes or self.member.votes
+        mine, votes = self.configuration, self.identity.preferred.votes or self.member.votes
         return self.options.durable and votes and mine is not None and mine.is_durable
 
     def decide_work(self, now: float) -> Rule:
         """Return the rule that says whether this member's cluster may work."""
         awaits_witness = self.witness is not None and not self.witness.is_cleared(now)
-        return decide(
-            ClusterFacts(awaits_witness, now < self.embargo.until, bool(self.embargo.awaited_seeds))
-        )
-
-    def draw_node_id(self) -> NodeId:
-        return NodeId.draw(self.rng, self.options.level, durable=self.options.durable)
-
-    def resume(self, stored: DurableState) -> None:
-        """Take the identity of a stored state, and its updates of the arguments that have not changed."""
-        given, started, updated = self.arguments, stored.arguments, stored.preferred
-        if started is not None and updated is not None:
-            if _without_marks(started) == _without_marks(given):
-                marks = {key: value for key, value in given.metadata.items() if key.startswith(MARK_PREFIX)}
-                with suppress(MetadataError):  # the marks leave no room, so the arguments hold
-                    self.preferred = replace(self.preferred, metadata=_without_marks(updated) | marks)
-            if started.votes == given.votes:
-                self.preferred = replace(self.preferred, votes=updated.votes)
-        self.member = stored.member
-        self.wanted = replace(self.preferred, node_id=self.node_id)
-        with suppress(MetadataError):  # without the mark the cluster only stays at the older level
-            self.wanted = self._stating_level(self.wanted)
-
-    def _stating_level(self, member: Member) -> Member:
-        """Add this process' level to the metadata, if its node id is from before an upgrade."""
-        if member.node_id.level >= self.options.level:
-            return member
-        return replace(member, metadata={**member.metadata, LEVEL_KEY: str(self.options.level)})
-
-    def renew(self) -> None:
-        """Take a new node id, so that the others treat this as a new process.
-
-        It has the preferred metadata and vote again.
-        """
-        self.member = replace(self.preferred, node_id=self.draw_node_id())
+        embargo = self.embargo
+        return decide(ClusterFacts(awaits_witness, now < embargo.until, bool(embargo.awaited_seeds)))
 
     def install(self, configuration: Configuration) -> Configuration | None:
         """Make this the newest known configuration, and return the previous one."""
@@ -179,21 +205,6 @@ class Context:
         detector = self.detector
         return len(detector.failing) if detector is not None and detector.changing else 0
 
-    def update(self, metadata: Mapping[str, str] | None, votes: bool | None) -> None:
-        """Record an update of the application; None keeps a field. Raises :class:`MetadataError` first."""
-        preferred, wanted = (
-            replace(
-                member,
-                metadata=member.metadata if metadata is None else metadata,
-                votes=member.votes if votes is None else votes,
-            )
-            for member in (self.preferred, self.wanted or self.member)
-        )
-        self.wanted = self._stating_level(replace(wanted, node_id=self.node_id))
-        # the next cluster may have members that cannot read packed offers, so it gets them in an update
-        kept = {key: value for key, value in preferred.metadata.items() if key != PACKED_OFFERS}
-        self.preferred = replace(preferred, metadata=kept)
-
     def report_network(self, now: float) -> None:
         """Notify the application when the network becomes degraded, or recovers."""
         if self.delays.links.is_degraded(now) is not self._degraded:
@@ -207,21 +218,21 @@ class Context:
         """Return the epoch of this process, as the last fields of a probe or of its answer."""
         mine, gossip = self.configuration, self.gossip
         if mine is None:
-            return None, 0, 0, 0, 0, False, False, "", None
+            return Position()
         if gossip is None:
-            return mine.cluster_id, mine.version, 0, 0, 0, False, False, "", None
+            return Position(mine.cluster_id, mine.version)
         # a voter with a seat takes part in its cluster, but cannot admit anybody
         lost = self.quorum_lost or (bool(mine.seats) and self.me not in mine)
         # a member without a quorum may be the faulty one, and must not stop the others' work
         notice = None if lost else self.embargo.notice(self.now)
-        size, recent = mine.size or 1, self.embargo.recent
-        return mine.cluster_id, mine.version, gossip.digest, size, self.failing, lost, recent, "", notice
+        size, failing, recent = mine.size or 1, self.failing, self.embargo.recent
+        return Position(mine.cluster_id, mine.version, gossip.digest, size, failing, lost, recent, "", notice)
 
     def summary(self) -> ClusterSummary:
         """Return this member's cluster as its probes describe it."""
-        cluster_id, _, _, size, failing, lost, recent, _, _ = self.position()
-        assert cluster_id is not None, "only a member ranks its cluster"
-        return ClusterSummary(cluster_id, size, failing, lost, recent)
+        mine = self.position()
+        assert mine.cluster_id is not None, "only a member ranks its cluster"
+        return ClusterSummary(mine.cluster_id, mine.size, mine.failing, mine.quorum_lost, mine.recent)
 
     def probe(self, member: Member, sequence: int = 0) -> None:
         """Probe a member, by its node id. The ack repeats the sequence number."""
@@ -232,8 +243,9 @@ class Context:
         """Probe whichever process is at this address."""
         self.outbox.send(endpoint, Probe(self.me, ANY_NODE, sequence, *self.position()))
 
-    def apply_to(self, observer: Endpoint, applicant: Member) -> None:
+    def apply_to(self, observer: Endpoint) -> None:
         """Ask a member whether this process, which was evicted, passes its health check."""
+        applicant = replace(self.identity.preferred, node_id=self.node_id)
         self.outbox.send(observer, Probe(self.me, ANY_NODE, 0, *self.position(), applicant=applicant))
 
     def probe_without_position(self, endpoint: Endpoint, sequence: int = 0) -> None:
@@ -243,7 +255,3 @@ class Context:
     def request_health_check(self, member: Member, sequence: int = 0) -> None:
         """Have the application check a process."""
         self.outbox.put(HealthCheckRequest(member, sequence))
-
-
-def _without_marks(member: Member) -> dict[str, str]:
-    return {key: value for key, value in member.metadata.items() if not key.startswith(MARK_PREFIX)}

@@ -256,10 +256,10 @@ class Membership:
         context = self._context
         if self.update is not None or self.seat is not None:
             return
-        if context.wanted is not None and context.wanted == context.member:
-            context.wanted = None
-        if context.wanted is not None or (context.lease.used and self.leasing.needs_new_view):
-            self.update = UpdateProcedure(context, context.wanted or context.member, now)
+        if context.identity.wanted is not None and context.identity.wanted == context.member:
+            context.identity.wanted = None
+        if context.identity.wanted is not None or (context.lease.used and self.leasing.needs_new_view):
+            self.update = UpdateProcedure(context, context.identity.wanted or context.member, now)
             self.ask_update(now)
 
     def ask_update(self, now: float) -> None:
@@ -290,11 +290,11 @@ class Membership:
         if (known := mine.member(context.me)) is None:
             context.lease.end()  # a seat only grants leases
         else:
-            context.member = known  # the cluster may have changed its vote, and an update may be in this view
-        if context.wanted is not None:
-            context.wanted = replace(context.wanted, node_id=context.node_id)
-            if context.wanted == replace(context.member, votes=False) and self._needs_my_vote(cut):
-                context.wanted = None
+            context.identity.member = known  # the view may have changed its vote or its metadata
+        if context.identity.wanted is not None:
+            context.identity.wanted = replace(context.identity.wanted, node_id=context.node_id)
+            if context.identity.wanted == replace(context.member, votes=False) and self._needs_my_vote(cut):
+                context.identity.wanted = None
         if self.leave is not None:
             self.announce_leave(now)
         if self.move is not None:

@@ -130,7 +130,7 @@ class Node:
     @property
     def wanted(self) -> Member | None:
         """This process as :meth:`update` asks for it; None once the members have agreed on that."""
-        return self._context.wanted
+        return self._context.identity.wanted
 
     @property
     def stats(self) -> Counter[str]:
@@ -163,8 +163,8 @@ class Node:
     def start_with(self, metadata: Mapping[str, str]) -> None:
         """Have a new node begin with these metadata instead of those of its options."""
         assert self.is_new, "any other node needs an update"
-        context = self._context
-        context.member = context.arguments = context.preferred = replace(context.member, metadata=metadata)
+        me = self._context.identity
+        me.member = me.arguments = me.preferred = replace(me.member, metadata=metadata)
 
     def start(self, now: float) -> None:
         """Found a cluster of one."""
@@ -340,7 +340,7 @@ class Node:
         self._advance(now)
         if (reason := self.update_refusal(votes)) is not None:
             raise StateError(reason)
-        self._context.update(metadata, votes)
+        self._context.identity.update(metadata, votes)
         if isinstance(self._parts.state, Membership):
             self._parts.state.start_update(now)
         settle(self._parts, now)

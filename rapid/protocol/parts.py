@@ -88,8 +88,8 @@ class Parts:
     ) -> JoinAttempt:
         """Begin an attempt to join through these seeds; see :class:`JoinAttempt`."""
         context, mine = self.context, self.context.configuration
-        if context.wanted is not None:
-            context.member = replace(context.wanted, node_id=context.node_id)
+        if context.identity.wanted is not None:
+            context.identity.member = replace(context.identity.wanted, node_id=context.node_id)
         # members of clusters that this process was in may admit it, although no seed names them
         known = (*context.lineage.ids, mine.cluster_id) if mine is not None else ()
         founds = self.cluster_id is None and not context.remembers

@@ -39,8 +39,8 @@ class Persistence:
             context.member,
             context.configuration,
             context.lineage.ids,
-            arguments=context.arguments,
-            preferred=context.preferred,
+            arguments=context.identity.arguments,
+            preferred=context.identity.preferred,
             recent=context.embargo.recent,
         )
         if state.move is not None and (arrival := state.move.arrival) is not None:

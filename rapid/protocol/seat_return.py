@@ -26,7 +26,7 @@ class SeatReturn:
     @property
     def member(self) -> Member:
         """This process as it returns."""
-        return replace(self._context.wanted or self._context.member, votes=True)
+        return replace(self._context.identity.wanted or self._context.member, votes=True)
 
     @property
     def reason(self) -> str:

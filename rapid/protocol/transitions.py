@@ -55,7 +55,7 @@ def start_join(parts: Parts, seeds: Sequence[Endpoint], now: float) -> None:
 
 def follow_attempt(parts: Parts, attempt: JoinAttempt, outcome: Outcome | None, now: float) -> None:
     """Handle the outcome of an input to the attempt of a process outside a cluster."""
-    parts.context.member = attempt.member
+    parts.context.identity.member = attempt.member
     parts.join_handler.bulk.follow(attempt, now)
     match outcome:
         case FoundCluster(rule):
@@ -145,7 +145,7 @@ def restore(parts: Parts, stored: DurableState, now: float) -> None:
     The others may have removed a member meanwhile, so its quorum is lost until a majority answers.
     """
     context, mine = parts.context, stored.configuration
-    context.resume(stored)
+    context.identity.resume(stored)
     if mine is None:
         start_join(parts, (), now)
     elif not mine.takes_part(stored.member):
@@ -153,7 +153,7 @@ def restore(parts: Parts, stored: DurableState, now: float) -> None:
         context.lineage.enter(mine.cluster_id, stored.predecessors)
         start_rejoin(parts, (), now)
     else:
-        if mine.level >= LEVEL_0_2 or context.wanted != context.member:
+        if mine.level >= LEVEL_0_2 or context.identity.wanted != context.member:
             context.restored_in = mine
         if stored.recent:
             context.embargo.reset(now, recent=True)
@@ -374,8 +374,8 @@ def complete_move(parts: Parts, state: Membership, now: float) -> None:
     parts.rivals.back_off(old.cluster_id, now)
     parts.catch_up.moves(old.cluster_id)
     stop(parts, now)
-    context.member = move.member
-    context.wanted = context.preferred  # it may have changed since this process has asked for admission
+    context.identity.member = move.member
+    context.identity.wanted = context.identity.preferred  # it may have changed since the request to join
     theirs = move.target._replace(size=move.arrival.configuration.size)
     parts.rivals.report(move.contact, theirs, now, merging=True)
     if context.lineage.succeeds(theirs.cluster_id) is not None:
@@ -411,8 +411,8 @@ def on_cluster_ended(parts: Parts, state: Membership | Rejoining, now: float) ->
     context.stats["clusters_replaced"] += 1
     parts.rivals.back_off(context.configuration.cluster_id, now)
     stop(parts, now)
-    context.renew()
-    context.wanted = None  # it may have asked for the end of its vote, but the only member has to vote
+    context.identity.renew()
+    context.identity.wanted = None  # it may have asked to stop voting, but the only member has to vote
     found(parts, rule, now)
 
 
@@ -440,7 +440,7 @@ def on_removed(parts: Parts, state: Membership, without_me: Configuration, now: 
         return
     evicted = Evicted(str(without_me.cluster_id), without_me.version, rejoining=context.options.rejoin)
     if not without_me.has_seat(context.member):
-        context.renew()
+        context.identity.renew()
     if context.options.rejoin:
         stop(parts, now)
         start_rejoin(parts, state.configuration.endpoints, now, parts.damping.on_evicted())

@@ -75,7 +75,7 @@ async def test_a_member_that_may_run_an_earlier_release_is_waited_for(network, d
         else:
             draw = NodeId.draw
             patch.setattr(NodeId, "draw", lambda rng, level, durable: draw(rng, LEVEL_0_3))
-            patch.setattr("rapid.protocol.context.Context._stating_level", lambda self, member: member)
+            patch.setattr("rapid.overlay.marks.add_level", lambda member, level: member)
         deaf.append(await network.add(durable=went_back))
     await network.spawn(first, first.leave())
     waiter = stage.request(a)

@@ -12,7 +12,6 @@ import rapid
 from rapid.locking import claims, grantor, route, service, table
 from rapid.locking.offer import LockOffer
 from rapid.overlay.member import LEVEL_0_3, NodeId, level_of
-from rapid.protocol.context import Context
 from rapid.protocol.membership import Membership
 from rapid.runtime import member_run
 from rapid.runtime.services import relay
@@ -238,7 +237,7 @@ async def the_block_of_the_grantor_ends_under_a_slow_holder(stage, patch):
 
 async def a_holder_runs_an_earlier_release(stage, patch):
     plant(NodeId, "draw", lambda real: lambda rng, *_, **options: real(rng, LEVEL_0_3, **options))(patch)
-    patch.setattr(Context, "_stating_level", lambda self, member: member)
+    patch.setattr("rapid.overlay.marks.add_level", lambda member, level: member)
     patch.setattr(LockOffer, "_announce", announce_nothing)
     await a_block_ends_under_a_slow_holder(stage, patch)
 

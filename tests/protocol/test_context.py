@@ -31,30 +31,38 @@ def context_of(configuration: Configuration | None = None, **options: Any) -> Co
     context = new_context(at(0), options.pop("settings", LAN), Random(1), {"zone": "a"}, **options)
     if configuration is not None:
         context.install(configuration)
-        context.member = configuration.member(at(0)) or context.member
+        context.identity.member = configuration.member(at(0)) or context.member
     return context
 
 
 def test_a_new_process_is_as_its_application_prefers_and_knows_nobody() -> None:
     context = context_of(votes=False, level=1, cluster_name="shop")
-    assert context.member == context.preferred == Member(at(0), context.node_id, {"zone": "a"}, votes=False)
+    assert (
+        context.member
+        == context.identity.preferred
+        == Member(at(0), context.node_id, {"zone": "a"}, votes=False)
+    )
     assert (context.node_id.level, context.outbox.cluster_name) == (1, "shop")
-    assert (context.wanted, context.seeds, context.known_seeds, context.failing) == (None, (), (), 0)
+    assert (context.identity.wanted, context.seeds, context.known_seeds, context.failing) == (None, (), (), 0)
     assert context_of().member.votes
 
 
 def test_an_update_keeps_what_it_does_not_name() -> None:
     context = context_of()
-    context.update(None, False)
-    assert context.wanted == replace(context.member, votes=False)
-    context.update({"zone": "b"}, None)
-    assert context.wanted == context.preferred == Member(at(0), context.node_id, {"zone": "b"}, votes=False)
+    context.identity.update(None, False)
+    assert context.identity.wanted == replace(context.member, votes=False)
+    context.identity.update({"zone": "b"}, None)
+    assert (
+        context.identity.wanted
+        == context.identity.preferred
+        == Member(at(0), context.node_id, {"zone": "b"}, votes=False)
+    )
 
 
 def test_a_renewed_process_has_another_id_and_no_vote_that_it_did_not_want() -> None:
     context = context_of(FIVE, votes=False)
-    before = {context.node_id, context.preferred.node_id}
-    context.renew()
+    before = {context.node_id, context.identity.preferred.node_id}
+    context.identity.renew()
     assert context.node_id not in before
     assert context.node_id.level == PROTOCOL_LEVEL
     assert not context.member.votes
@@ -147,26 +155,31 @@ def test_messages_that_may_reach_another_service_get_the_name_of_the_cluster() -
 )
 def test_a_restart_keeps_an_update_unless_its_argument_has_changed(started: Any, expected: Any) -> None:
     context, before = context_of(), Member(at(0), NodeId.draw(Random(2)), {"zone": "stored"})
-    context.arguments = context.preferred = replace(context.member, metadata={"zone": "a", "rapid.new": "1"})
+    context.identity.arguments = context.identity.preferred = replace(
+        context.member, metadata={"zone": "a", "rapid.new": "1"}
+    )
     updated = replace(before, metadata={"zone": "updated", "rapid.old": "1"}, votes=False)
     arguments = started and Member(at(0), before.node_id, *started)
-    context.resume(DurableState(before, FIVE, arguments=arguments, preferred=updated))
+    context.identity.resume(DurableState(before, FIVE, arguments=arguments, preferred=updated))
     assert context.member == before
-    assert context.wanted == Member(at(0), before.node_id, expected[0] | {"rapid.new": "1"}, expected[1])
+    assert context.identity.wanted == Member(
+        at(0), before.node_id, expected[0] | {"rapid.new": "1"}, expected[1]
+    )
 
 
 def test_an_upgraded_process_states_its_level_since_it_keeps_its_node_id() -> None:
     context = context_of()
-    context.resume(DurableState(Member(at(0), NodeId.draw(Random(2), LEVEL_0_2)), FIVE))
-    assert context.wanted.metadata == {"zone": "a", LEVEL_KEY: str(PROTOCOL_LEVEL)}
-    context.update({"zone": "b"}, None)
-    assert context.wanted.metadata == {"zone": "b", LEVEL_KEY: str(PROTOCOL_LEVEL)}
+    context.identity.resume(DurableState(Member(at(0), NodeId.draw(Random(2), LEVEL_0_2)), FIVE))
+    assert context.identity.wanted.metadata == {"zone": "a", LEVEL_KEY: str(PROTOCOL_LEVEL)}
+    context.identity.update({"zone": "b"}, None)
+    assert context.identity.wanted.metadata == {"zone": "b", LEVEL_KEY: str(PROTOCOL_LEVEL)}
 
 
 def test_an_application_names_the_former_cluster_and_suits_any_process_at_the_address():
     context = context_of(FIVE)
-    context.apply_to(at(3), context.preferred)
-    application = Probe(at(0), ANY_NODE, 0, HERE, 7, 0, applicant=context.preferred)
+    context.apply_to(at(3))
+    applicant = replace(context.identity.preferred, node_id=context.node_id)
+    application = Probe(at(0), ANY_NODE, 0, HERE, 7, 0, applicant=applicant)
     assert context.outbox.drain() == [Send(at(3), application)]
 
 

@@ -79,7 +79,7 @@ def merge_leaves_before_admission(plant: pytest.MonkeyPatch) -> None:
         if state.move is not None and parts.state is state:
             now = parts.context.now
             transitions.stop(parts, now)
-            parts.context.renew()
+            parts.context.identity.renew()
             attempt = parts.new_attempt([peer, *parts.context.seeds], now)
             parts.state = Joining(attempt, JoinTimer(parts.context.settings, now, rejoining=True))
             attempt.wake(now)

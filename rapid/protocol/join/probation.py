@@ -64,7 +64,8 @@ class Probation:
     @property
     def is_needed(self) -> bool:
         """Whether the cluster has too few voters to do without this one."""
-        return self._context.preferred.votes and self.view.voter_count - len(self.view.seats) < SEATED_VOTERS
+        present = self.view.voter_count - len(self.view.seats)
+        return self._context.identity.preferred.votes and present < SEATED_VOTERS
 
     def begin(self, now: float) -> None:
         """Begin the period."""
@@ -148,7 +149,7 @@ class Probation:
         self._asked, self._wider = dict(enumerate(self._probed, self._sequence)), ()
         self._sequence += len(self._asked)
         is_checked = context.observer_checks.is_checked
-        applicant = replace(context.preferred, node_id=context.node_id) if is_checked else None
+        applicant = replace(context.identity.preferred, node_id=context.node_id) if is_checked else None
         for sequence, peer in self._asked.items():
             probe = Probe(context.me, ANY_NODE, sequence, *context.position(), applicant=applicant)
             context.outbox.send(peer, probe)

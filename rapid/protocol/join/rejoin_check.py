@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from math import inf
 
 from rapid.detection.backoff import backoff
@@ -157,7 +156,7 @@ class RejoinCheck:
             self._asked[self._sequence] = target
             self._context.probe_address(target, self._sequence)
         for observer in dict.fromkeys(self._examiners):
-            self._context.apply_to(observer, replace(self._context.preferred, node_id=self._context.node_id))
+            self._context.apply_to(observer)
         timeout = self._settings.probe_timeout
         self.due = now + (timeout if self._rounds == ROUNDS else timeout / 2)
 

@@ -33,7 +33,7 @@ class Move:
         self._repeat_at = inf
         self.attempt = JoinAttempt(
             context,
-            replace(context.preferred, node_id=context.draw_node_id()),
+            replace(context.identity.preferred, node_id=context.identity.draw_node_id()),
             [contact],
             now,
             cluster_id=target.cluster_id,

@@ -32,7 +32,7 @@ LARGE = Cut.of((), joiners(1500))
 
 def member():
     node = new_node(ME.endpoint, Settings(), Random(1))
-    node._context.member = ME
+    node._context.identity.member = ME
     enter(node._parts, BEFORE, (), 0.0)
     node.drain()
     return node

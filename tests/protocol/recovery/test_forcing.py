@@ -23,7 +23,7 @@ class Caller:
 
     def __init__(self, answering=(), mine=FIVE, version=7, **options):
         self.context = new_context(named(0).endpoint, Settings(), Random(1), {})
-        self.context.member = named(0)
+        self.context.identity.member = named(0)
         self.context.install(mine)
         self.forcing = Forcing(self.context, mine, 10.0, **options)
         self.answering, self.version, self.probes = answering, version, []

@@ -1,0 +1,26 @@
+"""Marks: the metadata keys that are the library's, and describe one process only."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from rapid.overlay.member import LEVEL_KEY, Member
+
+PREFIX = "rapid."
+
+
+def strip(member: Member) -> dict[str, str]:
+    """Return a member's metadata without the marks."""
+    return {key: value for key, value in member.metadata.items() if not key.startswith(PREFIX)}
+
+
+def select(member: Member) -> dict[str, str]:
+    """Return a member's marks."""
+    return {key: value for key, value in member.metadata.items() if key.startswith(PREFIX)}
+
+
+def add_level(member: Member, level: int) -> Member:
+    """Mark a member with its process's level, if its node id is from before an upgrade."""
+    if member.node_id.level >= level:
+        return member
+    return replace(member, metadata={**member.metadata, LEVEL_KEY: str(level)})
