@@ -11,6 +11,7 @@ from rapid.detection.credibility import Credibility
 from rapid.detection.subject_reports import UP, UPDATED, Process, SubjectReports, process_of
 from rapid.overlay import memory_size
 from rapid.overlay.configuration import Configuration
+from rapid.overlay.cut import Removal
 from rapid.overlay.member import Endpoint, Member
 
 JOINERS_LIMIT = 32 * 1024 * 1024
@@ -114,6 +115,11 @@ class Tally:
         """Return whether observers on ``l`` rings have reported that a member's host refuses them."""
         reports = self._subjects.get(process)  # a crowd's proposal can precede the reports behind it
         return reports is not None and reports.refused.bit_count() >= self._l
+
+    def list_silent(self, removals: Iterable[Removal]) -> list[Endpoint]:
+        """Return the removed members that have neither left nor refused connections."""
+        failed = (one for one in removals if not one.left)
+        return [one.endpoint for one in failed if not self.has_refused((one.endpoint, one.node_id))]
 
     def reveals_others(self, subject: Endpoint) -> bool:
         """Return whether no other member is reported, and the subject cannot become stable without a second

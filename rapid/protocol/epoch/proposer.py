@@ -191,11 +191,12 @@ class Proposer:
             cut = Cut.of()
         self._stats["implicit_alerts"] += detector.implicit - inferred
         self.pre_vote.review(now)
-        if cut is not None and not (cut.digest in proposals or self.pre_vote.permits(self._list_silent(cut))):
+        silent = () if cut is None else detector.list_silent(cut.removed)
+        if cut is not None and not (cut.digest in proposals or self.pre_vote.permits(silent)):
             cut = None
         if cut is not None and cut.digest not in proposals:
-            self.pre_vote.detect_split(self._list_silent(cut), now)
-        if cut is not None and self._removes_stalled(cut, now):
+            self.pre_vote.detect_split(silent, now)
+        if cut is not None and self._removes_stalled(silent, now):
             cut, self._delay.due = None, now + self._settings.probe_retry
         # once another voter has proposed, waiting could only fail the fast round
         waits = self._all_hurry and cut is not None and cut.digest not in proposals
@@ -205,16 +206,9 @@ class Proposer:
         self._stats["epoch_resets_proposed"] += cut.size == 0
         return cut
 
-    def _removes_stalled(self, cut: Cut, now: float) -> bool:
-        """Return whether the cut removes a member whose silence a recent outage explains."""
-        return any(self._delays.links.may_be_stalled(member, now) for member in self._list_silent(cut))
-
-    def _list_silent(self, cut: Cut) -> list[Endpoint]:
-        """Return the removed members that have neither left nor refused connections."""
-        has_refused = self._detector.has_refused
-        return [
-            one.endpoint for one in cut.removed if not (one.left or has_refused((one.endpoint, one.node_id)))
-        ]
+    def _removes_stalled(self, silent: Sequence[Endpoint], now: float) -> bool:
+        """Return whether a recent outage explains the silence of one of these removed members."""
+        return any(self._delays.links.may_be_stalled(member, now) for member in silent)
 
     def _restart_routine_timeout(self, now: float) -> None:
         """Set the time at which updates and writes pass unstable subjects: when alerts have stopped."""
