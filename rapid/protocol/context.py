@@ -110,10 +110,8 @@ class Context:
     """The context of one node. Its parts read it; only transitions change ``configuration``."""
 
     def __init__(self, me: Endpoint, rng: Random, options: NodeOptions) -> None:
-        self.me = me
-        self.options = options
+        self.me, self.rng, self.options = me, rng, options
         self.settings = settings = options.settings
-        self.rng = rng
         self.outbox: Outbox = Outbox(options.cluster_name)
         self.stats: Counter[str] = self.outbox.stats
         self.identity: Identity = Identity(me, rng, options)
@@ -211,8 +209,6 @@ class Context:
             self._degraded = not self._degraded
             self.stats["network_degradations"] += self._degraded
             self.outbox.notify(NetworkQuality(self._degraded))
-
-    # -- probes
 
     def position(self) -> Position:
         """Return the epoch of this process, as the last fields of a probe or of its answer."""
