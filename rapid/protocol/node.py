@@ -87,11 +87,11 @@ class Node:
     @property
     def member(self) -> Member:
         """This process, as its cluster knows it or will know it."""
-        return self._context.member
+        return self._context.identity.member
 
     @property
     def node_id(self) -> NodeId:
-        return self._context.member.node_id
+        return self._context.identity.member.node_id
 
     @property
     def configuration(self) -> Configuration | None:
