@@ -82,7 +82,7 @@ class Process:
 
     def __init__(self, me: Member, state: Path | None = None) -> None:
         self.node = make_node(me, durable=state is not None)
-        self.node._context.member = me  # with the node id that the prepared configurations list
+        self.node._context.identity.member = me  # with the node id that the prepared configurations list
         self.turns: list[tuple[float, float]] = []
         """The seconds of each turn, and how many of them were garbage collection."""
         self.size = 0
