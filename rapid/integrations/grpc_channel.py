@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from types import MappingProxyType, TracebackType
 from typing import Any, Self
+from weakref import WeakSet
 
 from rapid.callables import require_function, seems_async
 from rapid.cluster import Cluster
 from rapid.durations import Duration, require_seconds
 from rapid.errors import PlacementError, SettingsError, StateError
 from rapid.grpc_import import grpc
+from rapid.integrations.grpc_calls import KINDS, Backend, NoBackendError, ProxyCall, create_error
 from rapid.integrations.services import service_address
 from rapid.overlay.member import LEVEL_0_5, Member
 from rapid.views.hashing import HashRing, RingKey
@@ -24,6 +27,10 @@ _State = grpc.ChannelConnectivity
 _BEST_FIRST = (_State.READY, _State.CONNECTING, _State.IDLE)
 _STATE_INTERVAL = 0.02
 """Seconds between two looks at the state. It depends on the view, and on channels that come and go."""
+_FIRST_PAUSE, _LONGEST_PAUSE = 0.001, 0.1
+"""Seconds between two looks of a call that waits for a backend. They double, since many calls may wait."""
+_OPTIONS = ("timeout", "metadata", "credentials", "wait_for_ready", "compression")
+"""The arguments of a call after its requests. gRPC takes them by position if the requests are a stream."""
 
 
 def target(member: Member, key: str) -> str | None:
@@ -76,6 +83,10 @@ class _ChannelMethods(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  #
     def _find_candidates(self) -> list[grpc.aio.Channel]:
         """Return the channels that the next call could take."""
 
+    @abstractmethod
+    def _find_root(self) -> FollowingChannel:
+        """Return the channel that follows the view."""
+
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
         """Return the best state among the members that a call could go to; ``SHUTDOWN`` while not open."""
         try:
@@ -96,19 +107,19 @@ class _ChannelMethods(grpc.aio.Channel):  # type: ignore[misc, unused-ignore]  #
 
     def unary_unary(self, *args: Any, **kwargs: Any) -> Call:
         """See :class:`grpc.aio.Channel`."""
-        return Call(self.pick, "unary_unary", args, kwargs)
+        return Call(self.pick, "unary_unary", args, kwargs, self._find_root())
 
     def unary_stream(self, *args: Any, **kwargs: Any) -> Call:
         """See :class:`grpc.aio.Channel`."""
-        return Call(self.pick, "unary_stream", args, kwargs)
+        return Call(self.pick, "unary_stream", args, kwargs, self._find_root())
 
     def stream_unary(self, *args: Any, **kwargs: Any) -> Call:
         """See :class:`grpc.aio.Channel`."""
-        return Call(self.pick, "stream_unary", args, kwargs)
+        return Call(self.pick, "stream_unary", args, kwargs, self._find_root())
 
     def stream_stream(self, *args: Any, **kwargs: Any) -> Call:
         """See :class:`grpc.aio.Channel`."""
-        return Call(self.pick, "stream_stream", args, kwargs)
+        return Call(self.pick, "stream_stream", args, kwargs, self._find_root())
 
 
 class Call:
@@ -120,16 +131,37 @@ class Call:
         kind: str,
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
+        root: FollowingChannel | None = None,
     ) -> None:
         self._pick = pick
         self._kind = kind
         self._args = args
         self._kwargs = kwargs
+        self._root = root
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        options = dict(zip(_OPTIONS, args[1:], strict=False)) | kwargs
+        if self._root is None or not options.get("wait_for_ready"):
+            return self._begin(self._pick(), args, kwargs)
+        # the call waits here and not in gRPC, which would bind it to a member that may never answer
+        root, clock = self._root, asyncio.get_running_loop().time
+        deadline = None if options.get("timeout") is None else clock() + options["timeout"]
+        root._current()  # raises outside the context
+
+        async def begin() -> Any:
+            channel = await root._wait_for_backend(self._pick, deadline)
+            if deadline is not None:
+                options["timeout"] = deadline - clock()
+            return self._begin(channel, args[:1], options)
+
+        call = KINDS[self._kind]()
+        call.attach_later(begin, deadline)
+        root._waiting_calls.add(call)
+        return call
+
+    def _begin(self, channel: grpc.aio.Channel, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         # made for each call, since it would keep the channel of a removed member
-        method = getattr(self._pick(), self._kind)(*self._args, **self._kwargs)
-        return method(*args, **kwargs)
+        return getattr(channel, self._kind)(*self._args, **self._kwargs)(*args, **kwargs)
 
 
 class FollowingChannel(_ChannelMethods):
@@ -141,7 +173,9 @@ class FollowingChannel(_ChannelMethods):
     entered.
 
     A call stays with its member once it has begun, and is never retried. When a member has failed but is not
-    removed yet, the caller gets the error, and can repeat the call if that is safe.
+    removed yet, the caller gets the error, and can repeat the call if that is safe. A call with
+    ``wait_for_ready=True`` begins when a member is connected, and waits for that within its ``timeout``.
+    Interceptors see a call when it begins.
 
     Args:
         cluster: The member whose view is followed.
@@ -153,11 +187,14 @@ class FollowingChannel(_ChannelMethods):
         credentials: The credentials for the channels to the members. Without them the channels are insecure.
         options: The options for the channels to the members. Variables such as ``http_proxy`` are ignored
             unless ``("grpc.enable_http_proxy", 1)`` is among them.
-        grace: The seconds that a call may still take after its member was removed from the view.
+        grace: The seconds that a call may still take after its member was removed from the view. It then
+            fails with ``UNAVAILABLE``.
 
     Raises:
         SettingsError: An argument is not valid.
-        PlacementError: Raised by calls when no member provides the service.
+        PlacementError: Raised by calls when no member provides the service. It is also a
+            ``grpc.aio.AioRpcError`` with the code ``UNAVAILABLE``, or ``DEADLINE_EXCEEDED`` after a wait.
+            Without ``wait_for_ready``, the stub's method raises it before it returns a call.
         StateError: Raised by calls outside of the context.
     """
 
@@ -192,10 +229,12 @@ class FollowingChannel(_ChannelMethods):
             self._options += (("grpc.enable_http_proxy", 0),)
         self._grace = grace
         self._providers: _Providers | None = None
-        self._channels: dict[str, grpc.aio.Channel] = {}
+        self._channels: dict[str, Backend] = {}
         self._turn = 0
-        self._closing: dict[grpc.aio.Channel, asyncio.Task[None]] = {}
+        self._closing: dict[Backend, asyncio.Task[None]] = {}
         """Channels to removed members, which close after ``grace`` seconds."""
+        self._waiting_calls = WeakSet[ProxyCall]()
+        """The calls with ``wait_for_ready``. Those that have begun are closed with their backend."""
         self._unsubscribe: Callable[[], None] | None = None
 
     async def __aenter__(self) -> Self:
@@ -218,6 +257,9 @@ class FollowingChannel(_ChannelMethods):
         if self._unsubscribe is not None and self._providers is not None:
             self._unsubscribe()
         self._providers = None
+        for call in list(self._waiting_calls):
+            if not call.has_begun:
+                call.cancel()
         channels = [*self._channels.values(), *self._closing]
         self._channels.clear()
         for waiting in self._closing.values():
@@ -241,19 +283,16 @@ class FollowingChannel(_ChannelMethods):
     def owner(self, key: RingKey) -> grpc.aio.Channel:
         """Return the channel to the member that owns the key in the newest view."""
         served = self._current()
-        return self._channel(served.everyone[served.ring.owner(key)])
+        try:
+            return self._channel(served.everyone[served.ring.owner(key)])
+        except PlacementError as error:
+            raise NoBackendError(str(error) if served.targets else self._explain_absence()) from None
 
     def pick(self) -> grpc.aio.Channel:
         """Return the channel to the next member in turn. Stubs call this for each call."""
         addresses = self._current().addresses
-        if not addresses and (sick := next(iter(self._current().everyone), None)):
-            raise PlacementError(
-                f"all members with {self._key!r} are sick, such as {sick.endpoint}: {sick.sick}"
-            )
         if not addresses:
-            whom = "no member" if self._role is None else f"no member of the role {self._role!r}"
-            whom += "" if self._where is None else " for which where= holds"
-            raise PlacementError(f"{whom} has an address under {self._key!r} in its metadata")
+            raise NoBackendError(self._explain_absence())
         self._turn += 1
         first = self._turn % len(addresses)
         order = addresses[first:] + addresses[:first]
@@ -265,6 +304,37 @@ class FollowingChannel(_ChannelMethods):
 
     def _find_candidates(self) -> list[grpc.aio.Channel]:
         return [self._channel(address) for address in self._current().addresses]
+
+    def _find_root(self) -> FollowingChannel:
+        return self
+
+    def _explain_absence(self) -> str:
+        if sick := next(iter(self._current().everyone), None):
+            return f"all members with {self._key!r} are sick, such as {sick.endpoint}: {sick.sick}"
+        whom = "no member" if self._role is None else f"no member of the role {self._role!r}"
+        whom += "" if self._where is None else " for which where= holds"
+        return f"{whom} has an address under {self._key!r} in its metadata"
+
+    async def _wait_for_backend(
+        self, pick: Callable[[], grpc.aio.Channel], deadline: float | None
+    ) -> grpc.aio.Channel:
+        """Return a connected channel of ``pick``. Pick again if it cannot connect, or the view changes."""
+        channel, served, pause, late = None, None, _FIRST_PAUSE, grpc.StatusCode.DEADLINE_EXCEEDED
+        try:
+            async with asyncio.timeout_at(deadline):
+                while True:
+                    if channel is None or served is not self._current() or _is_failing(channel):
+                        channel, served = None, self._current()
+                        with suppress(NoBackendError):
+                            channel = pick()
+                    if channel is not None and channel.get_state(try_to_connect=True) is _State.READY:
+                        return channel
+                    await asyncio.sleep(pause)
+                    pause = min(2 * pause, _LONGEST_PAUSE)
+        except TimeoutError:
+            if channel is None:
+                raise NoBackendError(f"Deadline Exceeded: {self._explain_absence()}", late) from None
+            raise create_error(late, f"Deadline Exceeded: no connection to {self._key!r}") from None
 
     def _on_change(self, _: Change) -> None:
         self._current()
@@ -286,20 +356,21 @@ class FollowingChannel(_ChannelMethods):
             self._closing[channel] = asyncio.create_task(self._close(channel))
         return served
 
-    async def _close(self, channel: grpc.aio.Channel) -> None:
+    async def _close(self, channel: Backend) -> None:
         # waiting here can be cancelled, unlike the grace period of the channel itself
         await asyncio.sleep(self._grace)
         del self._closing[channel]
-        await channel.close()
+        await channel.abandon()
 
-    def _channel(self, address: str) -> grpc.aio.Channel:
+    def _channel(self, address: str) -> Backend:
         if address not in self._channels:
             # a new list each time, because tracing libraries add their interceptors to it
             more = {"interceptors": list(self._interceptors)} if self._interceptors else {}
-            self._channels[address] = (
+            self._channels[address] = Backend(
+                address,
                 grpc.aio.insecure_channel(address, self._options, **more)
                 if self._credentials is None
-                else grpc.aio.secure_channel(address, self._credentials, self._options, **more)
+                else grpc.aio.secure_channel(address, self._credentials, self._options, **more),
             )
         return self._channels[address]
 
@@ -326,6 +397,9 @@ class KeyedChannel(_ChannelMethods):
 
     def _find_candidates(self) -> list[grpc.aio.Channel]:
         return [self.pick()] if self._channel.targets else []
+
+    def _find_root(self) -> FollowingChannel:
+        return self._channel
 
 
 @dataclass

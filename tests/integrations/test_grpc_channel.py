@@ -260,7 +260,7 @@ async def test_a_call_under_way_ends_when_its_member_is_removed() -> None:
         waiting = asyncio.ensure_future(call)
         await until(lambda: servers[0].held)
         await servers[0].cluster.leave()  # and the service goes on
-        with pytest.raises(asyncio.CancelledError):
+        with pytest.raises(grpc.RpcError):
             await waiting
         await until(lambda: not channel._closing)
         assert channel._channels == {}

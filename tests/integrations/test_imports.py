@@ -26,6 +26,7 @@ NEEDS = {
     "topic": set[str](),
     "topic_member": set[str](),
     "topic_relay": set[str](),
+    "grpc_calls": set[str](),
     "grpc_channel": set[str](),
     "health": set[str](),
     "metrics": set[str](),
