@@ -94,6 +94,7 @@ class HashRing:
 
     identity: str | None = None  # also for the pickles and subclasses of earlier releases
     """The metadata key of the members' names; None if they draw by their endpoints."""
+    _why_empty = "the ring has no members"
 
     def __init__(
         self,
@@ -104,8 +105,10 @@ class HashRing:
         zone: str | None = "zone",
         identity: str | None = None,
     ) -> None:
-        weighed = ((_weight(member, weight), member) for member in _checked_members(members))
+        weighed = [(_weight(member, weight), member) for member in _checked_members(members)]
         able = sorted((pair for pair in weighed if pair[0] > 0), key=lambda pair: (pair[0], pair[1].endpoint))
+        if weighed and not able:
+            self._why_empty = f"each member of the ring has the weight 0 under the metadata key {weight!r}"
         if identity is not None:
             if not isinstance(identity, str) or not identity:
                 raise SettingsError("identity", f"expected a metadata key, such as 'name', got {identity!r}")
@@ -141,7 +144,7 @@ class HashRing:
             key: A str, bytes, an int, or a tuple of these. Equal keys have the same owner; so do 7 and "7".
 
         Raises:
-            PlacementError: No member may own a key.
+            PlacementError: No member may own a key. The message says why.
             TypeError: The key is of another type.
         """
         draws = self._draws(key)
@@ -152,9 +155,7 @@ class HashRing:
             at = draws.index(highest, start, end)
             best.append((self._cost(highest, at), -highest, at))
         if not best:
-            raise PlacementError(
-                f"no member can own {key!r}: the ring has no healthy member with a weight above 0"
-            )
+            raise PlacementError(f"no member can own {key!r}: {self._why_empty}")
         return self.members[min(best)[-1]]
 
     def owners(self, key: RingKey, n: int | None = None) -> tuple[Member, ...]:
@@ -205,6 +206,28 @@ class HashRing:
 
     def __repr__(self) -> str:
         return f"HashRing(members={len(self.members)}, replicas={self.replicas})"
+
+
+def with_reason(empty: HashRing, reason: str) -> HashRing:
+    """Return a new ring that was given no members, after storing the reason for its errors."""
+    empty._why_empty = reason
+    return empty
+
+
+def explain_ineligible(members: Iterable[Member], role: str | None) -> str:
+    """Return why :func:`eligible` has chosen none of these members."""
+    if not (members := list(members)):
+        return "the view has no members"
+    of_role = [member for member in members if role in (None, member.metadata.get("role"))]
+    if not of_role:
+        roles = sorted({member.metadata["role"] for member in members if "role" in member.metadata})
+        found = ", ".join([*map(repr, roles[:10]), *["..."] * (len(roles) > 10)]) or "no roles"
+        return f"no member has the role {role!r}; the view has {found}"
+    whom = "member" if role is None else f"member of the role {role!r}"
+    if eligible(of_role, None, None):
+        return f"where= is false for each healthy {whom}"
+    sick = next((f", such as {one.endpoint}: {one.sick}" for one in of_role if one.sick), "")
+    return f"each {whom} is sick or only sends messages{sick}"
 
 
 def moved_keys(

@@ -9,7 +9,7 @@ from typing import Generic
 from rapid.callables import require_function
 from rapid.overlay.member import Endpoint
 from rapid.protocol.events import Evicted
-from rapid.views.hashing import HashRing, Key, checked_keys, require_ring
+from rapid.views.hashing import HashRing, Key, checked_keys, require_ring, with_reason
 from rapid.views.view import Change, View, ViewChange, ViewGap
 
 Keys = Iterable[Key] | Callable[[], Iterable[Key]]
@@ -17,7 +17,11 @@ Keys = Iterable[Key] | Callable[[], Iterable[Key]]
 MakeRing = Callable[[View], HashRing]
 """Returns the ring of a view, for example with only some of its members."""
 
-_NOBODY = HashRing(())
+_UNKNOWN = with_reason(HashRing(()), "this member has not seen the previous view, so `before` is empty")
+_EVICTED = with_reason(
+    HashRing(()),
+    "this member was evicted, so its ring is empty until it rejoins; check `ring.members`",
+)
 
 
 @dataclass(frozen=True)
@@ -56,7 +60,7 @@ class RingFollower(Generic[Key]):
         )
         self._ring = ring
         self._view: View | None = None
-        self._current = _NOBODY
+        self._current = _UNKNOWN
 
     def follow(self, change: Change) -> RingChange[Key] | None:
         """What this change moves; None for one that brings no view and does not evict the member."""
@@ -65,7 +69,7 @@ class RingFollower(Generic[Key]):
                 self._view = view
                 return self._moved(view, self._ring(view), unseen=isinstance(change, ViewGap))
             case Evicted() if self._view is not None:
-                return self._moved(self._view, _NOBODY, unseen=False)
+                return self._moved(self._view, _EVICTED, unseen=False)
             case _:
                 return None
 
@@ -79,7 +83,7 @@ class RingFollower(Generic[Key]):
                 gained.append(key)
             elif owned and not owns:
                 lost.append(key)
-        return RingChange(view, ring, _NOBODY if unseen else before, tuple(gained), tuple(lost))
+        return RingChange(view, ring, _UNKNOWN if unseen else before, tuple(gained), tuple(lost))
 
     def _owns(self, ring: HashRing, key: Key) -> bool:
         if ring.replicas > 1:

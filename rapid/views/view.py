@@ -250,8 +250,7 @@ class View:
         """
         if where is None:
             return self._rings(replicas, weight, zone, role, identity)
-        members = placement.eligible(self.members, None, where)
-        return _ring_of(members, replicas, weight, zone, role, identity)
+        return _ring_of(self.members, replicas, weight, zone, role, identity, where)
 
     def offering(self, kind: str, name: str = "") -> View:
         """Return this view with only the members that may get items of a context.
@@ -297,9 +296,11 @@ def _ring_of(
     zone: str | None,
     role: str | None,
     identity: str | None,
+    where: placement.Where | None = None,
 ) -> placement.HashRing:
-    members = placement.eligible(members, role, None)
-    return placement.HashRing(members, replicas=replicas, weight=weight, zone=zone, identity=identity)
+    chosen = placement.eligible(members, role, where)
+    ring = placement.HashRing(chosen, replicas=replicas, weight=weight, zone=zone, identity=identity)
+    return ring if chosen else placement.with_reason(ring, placement.explain_ineligible(members, role))
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rapid import Endpoint, HashRing, Member, NodeId, PlacementError, SettingsError, View, moved_keys
+from rapid.overlay.member import SENDER_KEY, SICK_KEY
 from rapid.views.hashing import RingKey
 
 KEYS = [f"key/{number}" for number in range(120)]
@@ -302,3 +303,25 @@ def test_equal_keys_have_one_owner() -> None:
 def test_a_key_of_another_type_is_an_error(key: Any) -> None:
     with pytest.raises(TypeError, match=r"str, bytes, .*int.*tuple"):
         HashRing([member(1)]).owner(key)
+
+
+SICK = {SENDER_KEY: "sick", SICK_KEY: "disk full"}
+
+
+@pytest.mark.parametrize(
+    ("metadata", "options", "cause"),
+    [
+        ([{"role": "cache"}, {}], {"role": "cahce"}, "role 'cahce'.*'cache'"),
+        ([{"role": "cache"}], {"role": "cahce", "where": lambda _: True}, "role 'cahce'.*'cache'"),
+        ([{}], {"role": "cache"}, "no roles"),
+        ([{}, SICK], {"where": lambda _: False}, "where="),
+        ([{"role": "cache", **SICK}, {}], {"role": "cache"}, "sick.*disk full"),
+        ([{"share": "0"}], {"weight": "share"}, "weight 0.*'share'"),
+        ([], {}, "no members"),
+    ],
+)
+def test_the_error_of_an_empty_ring_names_the_cause(metadata, options, cause):
+    view = View("c" * 32, 1, "d" * 32, tuple(member(*pair) for pair in enumerate(metadata)))
+    with pytest.raises(PlacementError, match=cause) as raised:
+        view.ring(**options).owner("key")
+    assert ("weight" in str(raised.value)) == ("weight" in options)

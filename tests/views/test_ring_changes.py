@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import random
 
-from rapid import Endpoint, Evicted, Member, NodeId, QuorumLost, View, ViewChange, ViewGap
+import pytest
+
+from rapid import Endpoint, Evicted, Member, NodeId, PlacementError, QuorumLost, View, ViewChange, ViewGap
 from rapid.views.ring_changes import RingChange, RingFollower
 
 KEYS = [f"key {n}" for n in range(300)]
@@ -88,3 +90,11 @@ def test_the_keys_may_be_those_of_the_time() -> None:
     keys += KEYS
     assert moved(follower, change(2, 1, 2)).gained == ()
     assert set(moved(follower, change(3, 1, 3)).gained) == mine(1, 3) - mine(1, 2)
+
+
+def test_an_empty_ring_tells_an_eviction_from_an_unseen_view() -> None:
+    follower = RingFollower(ME.endpoint, KEYS, View.ring)
+    with pytest.raises(PlacementError, match="previous view"):
+        moved(follower, change(1, 1, 2)).before.owner("key")
+    with pytest.raises(PlacementError, match="evicted"):
+        moved(follower, Evicted("c" * 32, 2, True)).ring.owner("key")
