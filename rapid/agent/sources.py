@@ -67,6 +67,14 @@ _OTHER_NAMES = dict.fromkeys(
     ("join", "peers", "members", "nodes", "hosts", "seed_nodes", "seed_list"), "seeds"
 )
 """What other programs call a field."""
+_FLAGS = {"vote": "votes", "set": "settings", "seed": "seeds"}
+"""The fields whose flags have another name."""
+_ONLY_FLAGS = {
+    **dict.fromkeys(("json", "wait", "exit_with_stdin"), "rapid agent"),
+    **dict.fromkeys(("name", "shards", "exact_shards", "oldest", "grace"), "rapid run"),
+    **dict.fromkeys(("timeout", "stuck_after", "patience"), "rapid status"),
+}
+"""The flags that have no field, and their commands."""
 _SERVICE_LINK = re.compile(r"(^|_)(service_host|service_port(_\w+)?|port(_\d+_\w+)?)$")
 """The variables that Kubernetes sets for a service whose name begins with ``rapid``."""
 
@@ -94,6 +102,7 @@ def configured(
     value that is ignored or may mean something else. Raises :class:`SettingsError`, with the field and its
     source, when a value is invalid.
     """
+    _warn_of_comments(warn)
     path = _file_path(file, warn)
     layers = [
         [] if path is None else list(_file_entries(path, warn)),
@@ -236,6 +245,16 @@ def _unprefixed(variable: str) -> str | None:
     return name[len(PREFIX) :] if name.startswith(PREFIX.lower()) else None
 
 
+def _warn_of_comments(warn: Warn) -> None:
+    for variable, value in sorted(os.environ.items()):
+        # a secret may have a comment; other values may be confidential too, so none is quoted
+        if configures(variable) and _unprefixed(variable) != "secret" and values.ends_in_comment(value):
+            warn(
+                f"{variable} seems to end in a comment, which is read as part of the value; move the comment"
+                " to a line of its own"
+            )
+
+
 def _variable_entries(warn: Warn) -> Iterator[_Entry]:
     # single keys come last, so that they take precedence over a whole table
     for variable, value in sorted(os.environ.items(), key=lambda item: (NESTED in item[0], item[0])):
@@ -247,8 +266,22 @@ def _variable_entries(warn: Warn) -> Iterator[_Entry]:
             yield _Entry(field, value, variable)
         elif key and (field == "metadata" or (field == "settings" and unquote(value))):
             yield _Entry(field, {key: value}, variable)
-        elif unquote(value) and (meant := _intended_variable(name)):
-            warn(f"{variable} is not an option and is ignored; did you mean {PREFIX}{meant.upper()}?")
+        elif unquote(value) and (advice := _advise(name)):
+            warn(f"{variable} is not an option and is ignored; {advice}")
+
+
+def _advise(name: str) -> str | None:
+    """Return what to use in place of an unknown variable, or None if it belongs to another program."""
+    flag = field_name(name)
+    if flag in _ONLY_FLAGS:
+        return f"use the flag --{flag.replace('_', '-')} of '{_ONLY_FLAGS[flag]}'"
+    positive = flag.removeprefix("no_")
+    field = _FLAGS.get(positive, positive)
+    if positive != flag and _READERS.get(field) is values.read_bool:
+        meant = PREFIX + field.upper()
+        return f"did you mean {meant}? It takes the opposite value: {meant}=false turns the option off"
+    near = _FLAGS.get(flag) or _intended_variable(name)
+    return near and f"did you mean {PREFIX}{near.upper()}?"
 
 
 def _intended_variable(name: str) -> str | None:

@@ -47,6 +47,11 @@ def as_text(value: object) -> str:
     raise ValueError(f"expected a single value, not a {'table' if isinstance(value, Mapping) else 'list'}")
 
 
+def ends_in_comment(text: str) -> bool:
+    """Return whether a variable has a comment that an env file has passed on. Quoted text has none."""
+    return re.search(r"\s#", re.sub(r"""(?<!\w)("[^"]*"|'[^']*')""", "''", text)) is not None
+
+
 def read_duration(value: object, doubts: list[str]) -> float:
     """Read seconds, or a duration with its unit."""
     return parse_duration(as_text(value))

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import argparse
 import dataclasses
 import os
+import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +15,7 @@ import pytest
 from rapid import MetadataError, Settings, SettingsError
 from rapid.agent.agent_config import AgentConfig
 from rapid.agent.sources import configured, configures, written_in
+from rapid.cli import agent, run, status
 from tests.support.processes import run_python
 
 
@@ -283,3 +287,59 @@ def test_arguments_alone_load_no_library() -> None:
     environment = {name: value for name, value in os.environ.items() if not configures(name)}
     done = run_python("-c", program, env=environment)
     assert done.stdout == "[]\n"
+
+
+def list_flags(*commands):
+    for command in commands:
+        command.configure(parser := argparse.ArgumentParser(add_help=False))
+        yield from (flag for action in parser._actions for flag in action.option_strings)
+
+
+def test_a_variable_named_after_any_flag_works_or_gets_advice_that_works(monkeypatch):
+    for flag in set(list_flags(agent, run, status)):
+        variable, warnings = "RAPID_" + flag[2:].upper().replace("-", "_"), []
+        if configures(variable):
+            continue
+        with monkeypatch.context() as patch:
+            patch.setenv(variable, "1")
+            configured({}, warn=warnings.append)
+        [warning] = warnings
+        meant = re.search(r"did you mean (\w+)", warning)
+        assert variable in warning
+        assert configures(meant[1]) if meant else flag in warning
+        if flag.startswith("--no-"):
+            assert meant[1].startswith(variable.replace("NO_", ""))
+            assert f"{meant[1]}=false" in warning
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "warns"),
+    [
+        ("RAPID_METADATA", "role=cache # main", True),
+        ("RAPID_METADATA__ROLE", "cache\t#main", True),
+        ("RAPID_CLUSTER_NAME", "shop # it's Ann's", True),
+        ("RAPID_CLUSTER_NAME", '"shop" # production', True),
+        ("RAPID_STATE", "/var/lib/state # durable", True),
+        ("RAPID_ADMIN_TOKEN", "hunter2 # rotated", True),
+        ("RAPID_VOTES", "false # a worker", True),
+        ("RAPID_SETTINGS__LEASE", "9 # seconds", True),
+        ("RAPID_CONFIG", "absent.toml # main", True),
+        ("RAPID_METADATA", "colour=#fff,language=C#", False),
+        ("RAPID_METADATA", '{"room": "hall #3"}', False),
+        ("RAPID_SEED_COMMAND", "grep -v ' #' hosts", False),
+        ("RAPID_SECRET", "hunter2 # a secret may have one", False),
+        ("RAPID_OF_ANOTHER_PROGRAM", "a # b", False),
+    ],
+)
+def test_a_variable_that_ends_in_a_comment_causes_a_warning(variable, value, warns, monkeypatch):
+    monkeypatch.setenv(variable, value)
+    warnings = []
+    with suppress(SettingsError):
+        configured({}, warn=warnings.append)
+    assert any(variable in line and "comment" in line for line in warnings) == warns
+    assert "hunter2" not in str(warnings)
+
+
+def test_a_comment_stays_part_of_the_value(monkeypatch):
+    monkeypatch.setenv("RAPID_METADATA", "role=cache # main")
+    assert configured({}, warn=lambda _: None).metadata == {"role": "cache # main"}
