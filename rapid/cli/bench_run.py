@@ -34,6 +34,7 @@ from rapid.bench.testbed import LocalTestbed, Testbed, open_testbed
 from rapid.bench.virtual import MODELS
 from rapid.errors import RapidError
 from rapid.parsing import duration, split_list
+from rapid.proto.values import MEMBERS_LIMIT
 from rapid.system.processes import allow_all_descriptors
 
 FILE = Path("bench.sqlite")
@@ -89,7 +90,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--simulated",
-        type=_sizes,
+        type=_simulated_sizes,
         default=(),
         metavar="N,...",
         help="sizes of additional simulated clusters, such as 100,1000,10000; for bootstrap, crash and"
@@ -390,6 +391,14 @@ def _sizes(text: str) -> tuple[int, ...]:
     if min(sizes) < 3:
         raise argparse.ArgumentTypeError(
             f"{min(sizes)} is too few: expected at least 3, so that two can agree on a failure"
+        )
+    return sizes
+
+
+def _simulated_sizes(text: str) -> tuple[int, ...]:
+    if max(sizes := _sizes(text)) > MEMBERS_LIMIT:
+        raise argparse.ArgumentTypeError(
+            f"{max(sizes)} is too many: a cluster holds at most {MEMBERS_LIMIT:,} members"
         )
     return sizes
 

@@ -15,9 +15,13 @@ from rapid.agent.fleet import AgentProcess, Fleet, Overdue, named
 from rapid.agent.forking import fork_server
 from rapid.agent.printable import printable
 from rapid.agent.signals import call_at, ending_signals
+from rapid.bench import capacity, peers
+from rapid.bench.layout import Layout
+from rapid.bench.machine import read_machine
 from rapid.cli.agreement import summary
 from rapid.cli.display import Display, display_for
 from rapid.parsing import duration
+from rapid.proto.values import MEMBERS_LIMIT
 
 AT_ONCE = 8
 """The number of processes that start at the same time. More would only wait for the processors."""
@@ -31,7 +35,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
     )
     parser.epilog = (
         "Exit status: 0 when the survivors have identical views in the end and exactly the killed processes"
-        " are gone, 1 when not, 2 for bad arguments."
+        " are gone, 1 when not, 2 for bad arguments or more processes than fit on this machine."
     )
     parser.add_argument(
         "--nodes", type=int, default=30, metavar="N", help="number of processes (default: %(default)s)"
@@ -67,7 +71,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog, and is 128 + n after signal n."""
-    if problem := _check_numbers(args.nodes, args.kill, args.voters):
+    if problem := _check_numbers(args.nodes, args.kill, args.voters) or _check_room(args.nodes):
         print(f"rapid demo: {problem}", file=sys.stderr)
         return 2
     outcome = asyncio.run(_until_signal(args))
@@ -94,6 +98,19 @@ def _check_numbers(nodes: int, kill: int, voters: int | None) -> str | None:
         )
     if not 0 <= kill <= nodes - voters:
         return f"cannot kill {kill} nodes: {nodes - voters} of {nodes} do not vote, and only those are killed"
+    return None
+
+
+def _check_room(nodes: int) -> str | None:
+    """Return why this machine cannot run so many processes, or None when it can."""
+    if nodes > MEMBERS_LIMIT:
+        return f"a cluster holds at most {MEMBERS_LIMIT:,} members, got {nodes:,}; lower --nodes"
+    needs, machine = capacity.estimate(peers.named("rapid"), nodes, Layout()), read_machine()
+    line = f"a cluster of {nodes:,} needs {needs}"
+    if needs.memory > machine.available:
+        return f"{line}, but {machine.available / 1e9:.2f} GB are available; lower --nodes"
+    if needs.most_descriptors > machine.descriptors:
+        return f"{line}, but the limit is {machine.descriptors:,}; raise it (ulimit -Hn), or lower --nodes"
     return None
 
 

@@ -15,6 +15,7 @@ from rapid.cli.progress import followed
 from rapid.cli.workers import pool
 from rapid.errors import RapidError
 from rapid.proto.codec import Encoder
+from rapid.proto.values import MEMBERS_LIMIT
 from rapid.protocol.messages import Message
 from rapid.simulation.errors import ScenarioError
 from rapid.simulation.studies.conflicts import Conflicts, ConflictStudy
@@ -71,6 +72,8 @@ def run(args: argparse.Namespace) -> int:
     """Run a study. The exit status is 2 for an invalid parameter, and 1 when the study or plot fails."""
     command = COMMANDS[args.study]
     try:
+        if (size := max(args.nodes) if isinstance(args.nodes, tuple) else args.nodes) > MEMBERS_LIMIT:
+            raise ScenarioError("nodes", f"a cluster holds at most {MEMBERS_LIMIT:,} members, got {size:,}")
         study = command.study(args)
         if args.plot is not None:
             figures.check(args.plot)

@@ -19,6 +19,8 @@ from rapid.declarative.errors import PolicyError
 from rapid.parsing import decode
 
 PolicySource = str | bytes | PathLike[str]
+FILE_LIMIT = 16 << 20
+"""The most bytes of a policy file."""
 NEAR_MISSES = {
     "MINIMIZE": "MAXIMIZE -(...)",
     "MINIMISE": "MAXIMIZE -(...)",
@@ -129,7 +131,7 @@ def _parse_statements(text: Text) -> tuple[Statement, ...]:
 def read_policy(policy: PolicySource) -> str:
     """Return the text of a policy without the marks that editors add."""
     try:
-        source = Path(policy).read_bytes() if isinstance(policy, PathLike) else policy
+        source = _read_file(Path(policy)) if isinstance(policy, PathLike) else policy
         if not isinstance(source, str | bytes):
             raise ValueError(f"expected the text or the path of a policy, not {type(source).__name__}")
         text = decode(source if isinstance(source, bytes) else source.encode())
@@ -137,6 +139,14 @@ def read_policy(policy: PolicySource) -> str:
         raise PolicyError(f"cannot read the policy: {error}", 1, 1) from None
     # joined files have a byte order mark in the middle
     return re.sub(r"(?m)(^|;)\ufeff", r"\1", text)
+
+
+def _read_file(path: Path) -> bytes:
+    with path.open("rb") as file:
+        data = file.read(FILE_LIMIT + 1)
+    if len(data) > FILE_LIMIT:
+        raise ValueError(f"{path} is larger than the limit of {FILE_LIMIT >> 20} MiB")
+    return data
 
 
 def _split(tokens: Sequence[Token]) -> Iterator[list[Token]]:

@@ -10,7 +10,8 @@ from unittest.mock import Mock
 import pytest
 
 from rapid.agent.fleet import AgentProcess
-from rapid.cli import main
+from rapid.bench.machine import Machine
+from rapid.cli import demo, main
 from rapid.cli.agreement import disagreements, summary
 from rapid.cli.demo import as_text
 from rapid.cli.display import Lines, Table
@@ -177,3 +178,14 @@ def test_the_table(good: Views) -> None:
     assert text.count("v3   sees 3") == 3
     assert "killed" in text
     assert "version 3, size 3: seen by 3" in text
+
+
+@pytest.mark.parametrize(
+    ("nodes", "descriptors", "cause"),
+    [(1000, 10**6, "GB are available"), (100, 256, "ulimit"), (10**12, 10**6, "32,768")],
+)
+def test_a_size_that_does_not_fit_is_refused(nodes, descriptors, cause, monkeypatch, capsys):
+    monkeypatch.setattr(demo, "read_machine", lambda: Machine(2, 8 * 10**9, 8 * 10**9, descriptors))
+    monkeypatch.setattr(demo, "_until_signal", lambda _: pytest.fail("it starts processes"))
+    assert main(["demo", "--nodes", str(nodes)]) == 2
+    assert cause in capsys.readouterr().err

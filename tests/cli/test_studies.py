@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from rapid.cli import main, progress
+from rapid.cli import bench, main, progress
 
 Run = Callable[..., tuple[int, str, str]]
 SMALL = {
@@ -217,3 +217,17 @@ def test_progress_is_told_only_of_what_takes_long(
     assert list(progress.followed("abcde", 5, "work")) == list("abcde")
     printed = capsys.readouterr()
     assert (printed.out, printed.err) == ("", "work: 3 of 5\nwork: 5 of 5\n")
+
+
+@ALL
+def test_a_size_that_no_cluster_can_have_is_refused(rapid_simulate: Run, study: str) -> None:
+    status, _, error = rapid_simulate(study, "--nodes", "32769" if study == "conflicts" else "50,32769")
+    assert (status, "32,768" in error) == (2, True)
+
+
+def test_the_benchmarks_refuse_such_a_simulated_size_too(monkeypatch, capsys):
+    monkeypatch.setattr(bench, "run", lambda args: args.simulated)
+    assert main(["bench", "run", "crash", "--simulated", "32768"]) == (32768,)
+    with pytest.raises(SystemExit, match="2"):
+        main(["bench", "run", "crash", "--simulated", "100,32769"])
+    assert "32,768" in capsys.readouterr().err

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pickle
 import sqlite3
+import tracemalloc
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
@@ -241,3 +243,15 @@ def test_without_time_there_is_no_plan_and_no_contradiction(db: sqlite3.Connecti
 def test_errors_can_be_pickled(error: RapidError) -> None:
     copy = pickle.loads(pickle.dumps(error))
     assert (type(copy), str(copy), vars(copy)) == (type(error), str(error), vars(error))
+
+
+def test_a_policy_file_past_the_limit_is_refused_without_reading_it_all(tmp_path):
+    with (path := tmp_path / "policy.sql").open("wb") as file:
+        file.truncate(100 << 20)
+    tracemalloc.start()
+    try:
+        with closing(sqlite3.connect(":memory:")) as db, pytest.raises(PolicyError, match="16 MiB"):
+            Model(db, path)
+        assert tracemalloc.get_traced_memory()[1] < 50 << 20
+    finally:
+        tracemalloc.stop()
