@@ -88,6 +88,8 @@ _SHAPE: dict[str, Any] = {
     "departures": _Added([{"endpoint": str, "age": _NUMBER}], []),
 }
 """The keys that this release reads, with their types. A report may have more."""
+_DETAILS = [{"endpoint": str, "node_id": str, "votes": bool, "metadata": dict}]
+"""The shape of ``member_details``, which follow the addresses in ``members`` from 0.8.0 on."""
 
 
 @dataclass
@@ -111,13 +113,22 @@ async def ask_member(
     answer = await ask_status(transport, peer, seconds, with_members=members)
     with suppress(ValueError, RecursionError, OverflowError):
         report: Report = json.loads(answer)
-        if _fits(report, _SHAPE) and _fits(report.setdefault("members", []), [str]):
+        if _fits(report, _SHAPE) and _split_members(report):
             of_view = [
                 report[key] for key in ("cluster_id", "digest", "version", "size", "voters", "view_age")
             ]
             if report["state"] not in IN_VIEW or None not in of_view:
                 return report
     raise NoStatus(Failure.INVALID, "its answer is not the status of a member")
+
+
+def _split_members(report: Report) -> bool:
+    """Move the descriptions from ``members`` to ``member_details``, and return whether all are valid."""
+    if not _fits(listed := report.get("members", []), [str]):
+        return False
+    report["members"] = [text for text in listed if not text.startswith("{")]
+    report["member_details"] = details = [json.loads(text) for text in listed if text.startswith("{")]
+    return _fits(details, _DETAILS) and all(_fits([*one["metadata"].values()], [str]) for one in details)
 
 
 def _fits(value: object, shape: Any) -> bool:
@@ -197,6 +208,8 @@ class _Inquiry:
             answer.error = f"a member with the cluster name {report['cluster_name']!r} answers there"
             return
         answer.report = report
+        del report["member_details"]  # the status is meant for bug reports, so it has no metadata
+        report.pop("leader", None)
         self._follow(report.pop("members"), are_members=report["state"] in IN_VIEW)
         # the addresses of refused joiners are not followed, because any stranger can choose them
         failed = [failure["endpoint"] for failure in (*report["failures"], *report["tls_mismatches"])]

@@ -48,7 +48,7 @@ COMMANDS = {
     "agent": "run one member and print its views",
     "run": "run a command on exactly one member, or once for each shard",
     "status": "query all members, with or without an agent, and report problems",
-    "members": "list the members in the view of a running agent",
+    "members": "list the members and their metadata, by asking an agent or any member",
     "watch": "follow the views and events of a running agent",
     "why": "explain why a member was removed",
     "locks": "list the holders and waiters of the locks in a running agent's cluster",

@@ -1,34 +1,65 @@
-"""``rapid members``: lists the members in the view of a running agent."""
+"""``rapid members``: lists the members in the view of a running agent, or of any member."""
 
 from __future__ import annotations
 
 import argparse
 import json
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rapid.agent.metadata import without_marks
 from rapid.agent.printable import natural, pair, printable, quoted
 from rapid.agent.table import BOLD, GREEN, styled, table
-from rapid.cli import remote
+from rapid.cli import member_port, remote
+from rapid.errors import RapidError
+
+if TYPE_CHECKING:
+    from rapid.agent.inquiry import Report
+    from rapid.overlay.member import Endpoint
+    from rapid.transport.tls import TLS
 
 NAMED = 6
 """The number of shards that the table names for each member and block."""
+_STATUS: dict[type[RapidError], int] = {remote.Refused: 1, remote.Unreachable: 3}
+_AS_REPORTED = (
+    *("cluster_id", "version", "digest", "size", "leader", "endpoint", "state", "reason", "missing_voters"),
+    *("outranked_by", "network_degraded", "seats", "work_blocked"),
+)
+"""The keys that a member's report shares with an agent's answer."""
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid members``."""
     parser.description = (
-        "Print the members in the view of a running agent, by address, with their node ids, metadata"
-        " and exclusive work."
-        " 'leader' marks the leader of the view, 'self' the agent that answers, and 'voter' those who vote"
+        "Print the members in a view, by address, with their node ids and metadata. With HOST:PORT, ask that"
+        " member on its own port, with TLS as for 'rapid status'. Otherwise ask an agent, which also lists"
+        " the exclusive work."
+        " 'leader' marks the leader of the view, 'self' the one that answers, and 'voter' those who vote"
         " where not all members do."
     )
+    parser.add_argument(
+        "members",
+        nargs="*",
+        metavar="HOST:PORT",
+        help="the address of any member; of several, the first that has a view is used",
+    )
     remote.configure(parser)
+    member_port.configure_tls(parser)
+    parser.epilog = (
+        "Exit status: 0 on success, 1 when the agent or member has no view or failed, 2 for bad arguments, 3"
+        " when none answers."
+    )
 
 
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
+    options = {name: value for name, value in vars(args).items() if name in member_port.TLS_OPTIONS}
+    if args.members and args.admin:
+        return remote.fail("members", "give either a member's HOST:PORT or --admin, not both", 2)
+    if args.members:
+        return _show_from_member(args, options)
+    if options or args.config:
+        return remote.fail("members", "the TLS options and --config need a member's HOST:PORT", 2)
 
     def show(agent: remote.AgentClient) -> None:
         view = agent.get("/members")
@@ -39,12 +70,71 @@ def run(args: argparse.Namespace) -> int:
     return remote.talk("members", args, show)
 
 
+def _show_from_member(args: argparse.Namespace, options: dict[str, str]) -> int:
+    # asking an agent needs neither
+    import asyncio
+
+    from rapid.agent.sources import configured, print_warning
+
+    try:
+        given = member_port.parse_members(args.members)
+        report = asyncio.run(_ask(given, configured(options, args.config).tls()))
+    except RapidError as problem:
+        return remote.fail("members", problem, _STATUS.get(type(problem), 2))
+    view = _describe_view(report)
+    print(json.dumps(view) if args.json else as_text(view))
+    if "leader" not in report:
+        print_warning(
+            f"{report['endpoint']} runs {report['release']}, which reports only addresses; for the metadata,"
+            " ask a member of 0.8.0 or later, or an agent with --admin"
+        )
+    elif len(report["member_details"]) < report["size"]:
+        print_warning(
+            f"the answer had room for the metadata of {len(report['member_details'])} of {report['size']}"
+            " members; for all, ask an agent with --admin"
+        )
+    return 0
+
+
+async def _ask(given: list[Endpoint], tls: TLS | None) -> Report:
+    """Return the report of the first member that has a view."""
+    from rapid.agent.inquiry import ask_member
+    from rapid.transport.status_client import Failure, NoStatus
+
+    problems, has_answered = [], False
+    async with member_port.open_transport(tls) as transport:
+        for member in given:
+            try:
+                report = await ask_member(transport, member, remote.ANSWER_TIMEOUT, members=True)
+            except NoStatus as problem:
+                hint = "; for an admin endpoint, use --admin" * (problem.failure is Failure.INVALID)
+                problems.append(f"cannot ask {member}: {problem}{hint}")
+                continue
+            if report["size"]:
+                return report
+            has_answered = True
+            problems.append(f"{member} has no view yet: {report['reason'] or report['state']}")
+    raise (remote.Refused if has_answered else remote.Unreachable)("; ".join(problems))
+
+
+def _describe_view(report: Report) -> remote.Answer:
+    """Convert a member's report to an agent's answer. What the member has not reported is None."""
+    known = {member["endpoint"]: member for member in report["member_details"]}
+    unknown = dict.fromkeys(("node_id", "votes", "metadata"))
+    return {
+        **{key: report.get(key) for key in _AS_REPORTED},
+        "unreachable": [peer["endpoint"] for peer in report["unreachable"]],
+        "members": [known.get(address, {"endpoint": address, **unknown}) for address in report["members"]],
+    }
+
+
 def as_text(view: remote.Answer) -> str:
     """Format a line for the view and a table of its members."""
     members = sorted(view["members"], key=lambda member: natural(member["endpoint"]))
     many = "s" * (len(members) != 1)
-    voters = sum(member["votes"] for member in members)
-    voting = "" if voters == len(members) else f", {voters} voter{'s' * (voters != 1)}"
+    votes = [member["votes"] for member in members]
+    voters = votes.count(True)
+    voting = "" if all(votes) or None in votes else f", {voters} voter{'s' * (voters != 1)}"
     summary = printable(
         f"cluster {view['cluster_id']}, view {view['version']}, {view['size']} member{many}{voting}"
     )
@@ -54,9 +144,9 @@ def as_text(view: remote.Answer) -> str:
         [
             [
                 member["endpoint"],
-                member["node_id"],
+                member["node_id"] or "",
                 ", ".join([*_roles(member, view), *["voter"] * (bool(voting) and member["votes"])]),
-                " ".join(pair(key, value) for key, value in without_marks(member["metadata"]).items()),
+                " ".join(pair(key, value) for key, value in without_marks(member["metadata"] or {}).items()),
                 _describe_work(work.get(member["endpoint"], [])),
             ]
             for member in members
@@ -123,6 +213,6 @@ def _title(block: remote.Answer) -> str:
 
 
 def _roles(member: dict[str, Any], view: remote.Answer) -> list[str]:
-    """Return the marks of a member: ``leader`` of the view, and ``self`` for the agent that answers."""
+    """Return the marks of a member: ``leader`` of the view, and ``self`` for the one that answers."""
     roles = {"leader": view.get("leader"), "self": view.get("endpoint")}
     return [role for role, endpoint in roles.items() if endpoint == member["endpoint"]]

@@ -9,7 +9,6 @@ import shutil
 import sys
 import textwrap
 import time
-from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, Any, cast
@@ -18,9 +17,10 @@ from rapid import __version__
 from rapid.agent.printable import printable
 from rapid.agent.sources import configured
 from rapid.agent.table import BOLD, styled, table
+from rapid.cli import member_port
 from rapid.errors import EndpointError, RapidError, SettingsError
 from rapid.overlay.member import Endpoint
-from rapid.parsing import parse_address, parse_duration, split_list
+from rapid.parsing import parse_duration
 from rapid.system import SLOWEST_REFUSAL
 
 if TYPE_CHECKING:
@@ -31,13 +31,6 @@ if TYPE_CHECKING:
 CELL = 60
 """The most characters in a cell of the table. The findings and the JSON have the rest."""
 HEADERS = ["MEMBER", "CLUSTER", "VIEW", "STATE", "RELEASE", "WORK", "CANNOT REACH", "REFUSES", "REASON"]
-_TLS_OPTIONS = {
-    "secret_file": ("FILE", "a file with the members' shared secret; or set RAPID_SECRET"),
-    "tls_ca": ("FILE", "certificates of the authorities to trust; turns TLS on"),
-    "tls_certificate": ("FILE", "a certificate chain that the members accept, such as one of theirs"),
-    "tls_key": ("FILE", "its private key"),
-    "tls_server_name": ("NAME", "the name in the certificates of all members, if they share one"),
-}
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
@@ -93,15 +86,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
         help="how long to wait for a problem to disappear if a join, leave or restart may explain it"
         " (default: 10)",
     )
-    for name, (metavar, text) in _TLS_OPTIONS.items():
-        parser.add_argument(
-            f"--{name.replace('_', '-')}", default=argparse.SUPPRESS, metavar=metavar, help=text
-        )
-    parser.add_argument(
-        "--config",
-        metavar="FILE",
-        help="an agent's TOML file from which to read the TLS options (default: RAPID_CONFIG)",
-    )
+    member_port.configure_tls(parser)
 
 
 def _seconds(text: str) -> float:
@@ -117,13 +102,11 @@ def _seconds(text: str) -> float:
 def run(args: argparse.Namespace) -> int:
     """Run the command. The exit status is described in its epilog."""
     try:
-        given = [parse_address(item) for text in args.members for item in split_list(text) or [text]]
-        if any(endpoint.port == 0 for endpoint in given):
-            raise EndpointError("invalid port 0: give the port that the member has chosen")
+        given = member_port.parse_members(args.members)
         options = {
             name: value
             for name, value in vars(args).items()
-            if name in (*_TLS_OPTIONS, "seed_directory", "cluster_name")
+            if name in (*member_port.TLS_OPTIONS, "seed_directory", "cluster_name")
         }
         config = configured(options, args.config)
         directory = config.seed_directory if not given or "seed_directory" in options else None
@@ -168,13 +151,8 @@ async def _examine(
     given: Sequence[Endpoint], tls: TLS | None, args: argparse.Namespace, *, several_services: bool
 ) -> tuple[list[Answer], list[Finding]]:
     from rapid.agent.diagnosis import examine
-    from rapid.settings import Settings
-    from rapid.transport.transport import Transport
 
-    # it never listens, so nothing is received, and nothing is sent that could fail
-    transport = Transport(Settings.lan(), lambda *_: None, lambda *_: None, Counter(), tls)
-    transport.load_credentials()
-    try:
+    async with member_port.open_transport(tls) as transport:
         return await examine(
             transport,
             given,
@@ -183,8 +161,6 @@ async def _examine(
             patience=args.patience,
             several_services=several_services,
         )
-    finally:
-        await transport.close()
 
 
 def as_json(answers: Sequence[Answer], findings: Sequence[Finding]) -> dict[str, Any]:
