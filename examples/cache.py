@@ -1,0 +1,113 @@
+"""An aiohttp cache whose keys move when replicas start and stop. Each replica prints its URL:
+
+python examples/cache.py 127.0.0.1:7400
+python examples/cache.py 127.0.0.1:7401 127.0.0.1:7400
+curl --location --request PUT --data blue URL/colour
+curl --location URL/colour
+
+A key is missing for a moment while it moves. A crash or an eviction loses the keys of that replica.
+"""
+
+import asyncio
+import signal
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+from aiohttp import ClientError, ClientSession, ClientTimeout, web
+from yarl import URL
+
+import rapid
+
+
+def ring_of(view: rapid.View) -> rapid.HashRing:
+    return view.ring(role="cache")
+
+
+def locate(view: rapid.View, key: str) -> URL:
+    """Return the key's URL at its owner, with the version of the view that names this owner."""
+    return (URL(ring_of(view).owner(key).metadata["url"]) / key).with_query(version=view.version)
+
+
+class Cache:
+    def __init__(self, cluster: rapid.Cluster) -> None:
+        self.cluster = cluster
+        self.values: dict[str, bytes] = {}
+        self.is_stopping = False
+
+    async def handle(self, request: web.Request) -> web.Response:
+        key, body = request.match_info["key"], await request.read()
+        # the sender may have a newer view; without this wait, the request could go back and forth
+        version = int(request.query.get("version", 0))
+        await self.cluster.wait_for(predicate=lambda view: view.version >= version, timeout=5)
+        view = self.cluster.view
+        if self.cluster.status.state is rapid.MemberState.EVICTED or not ring_of(view).members:
+            raise web.HTTPServiceUnavailable
+        if ring_of(view).owner(key).endpoint != self.cluster.endpoint:
+            raise web.HTTPTemporaryRedirect(locate(view, key))
+        # a value that is handed off must not replace a newer one
+        if request.method == "PUT" and not (key in self.values and "If-None-Match" in request.headers):
+            self.values[key] = body
+        if key not in self.values:
+            raise web.HTTPNotFound
+        return web.Response(body=self.values[key])
+
+    async def rebalance(self, session: ClientSession) -> None:
+        """Hand off the keys that each view takes from this replica, until it has left the ring to stop."""
+        async for change in self.cluster.ring_changes(lambda: list(self.values), ring=ring_of):
+            lost = {key: self.values.pop(key) for key in change.lost}
+            # the ring is empty after an eviction, when the values may be stale, and after the last replica
+            for key, value in lost.items() if change.ring.members else ():
+                try:
+                    async with session.put(
+                        locate(change.view, key), data=value, headers={"If-None-Match": "*"}
+                    ):
+                        pass
+                except (ClientError, TimeoutError) as problem:
+                    print(f"dropped {key!r}: {problem!r}", file=sys.stderr)
+            if self.is_stopping and all(m.endpoint != self.cluster.endpoint for m in change.ring.members):
+                return
+
+
+@asynccontextmanager
+async def serve(cluster: rapid.Cluster, host: str) -> AsyncIterator[URL]:
+    """Run a replica on a member that has started, and hand off its keys at the end."""
+    cache, app = Cache(cluster), web.Application()
+    app.add_routes([web.get("/{key}", cache.handle), web.put("/{key}", cache.handle)])
+    runner = web.AppRunner(app)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, host, 0).start()
+        url = URL.build(scheme="http", host=host, port=runner.addresses[0][1])
+        session = ClientSession(timeout=ClientTimeout(5), raise_for_status=True)
+        async with session, asyncio.TaskGroup() as tasks:  # a failure of the task ends the replica
+            rebalancing = tasks.create_task(cache.rebalance(session))
+            await cluster.update(metadata={"role": "cache", "url": str(url)})
+            yield url
+            # leave the ring before the cluster: a member that has left gets no more views
+            cache.is_stopping = True
+            with suppress(TimeoutError, rapid.RapidError):  # without a quorum, the keys cannot move
+                async with asyncio.timeout(20):
+                    await cluster.update(metadata={})
+                    await rebalancing
+            rebalancing.cancel()
+    finally:
+        await runner.cleanup()
+
+
+async def main(listen: str, *seeds: str) -> None:
+    async with rapid.Cluster(listen, seeds=seeds) as cluster, serve(cluster, cluster.endpoint.host) as url:
+        stop, loop = asyncio.Event(), asyncio.get_running_loop()
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, lambda *_: loop.call_soon_threadsafe(stop.set))
+        print(f"{cluster.endpoint} serves {url}", flush=True)
+        await stop.wait()
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    try:
+        asyncio.run(main(*sys.argv[1:]))
+    except rapid.RapidError as problem:
+        sys.exit(f"{problem}")

@@ -1,0 +1,91 @@
+"""The cache example keeps its keys through starts and graceful stops, and goes on after an eviction."""
+
+import signal
+import sys
+from contextlib import closing
+
+import pytest
+from aiohttp import ClientSession
+
+import rapid
+from examples import cache
+from tests.support.processes import Programs
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.linux
+
+KEYS = [f"key {number}" for number in range(40)]
+
+
+@pytest.fixture
+async def session():
+    async with ClientSession() as session:
+        yield session
+
+
+async def write(session, url, value):
+    for key in KEYS:
+        async with session.put(f"{url}/{key}", data=f"{key}={value}") as response:
+            assert response.status == 200
+
+
+async def read(session, url):
+    """Return the value of each key, or None for a miss."""
+    values = []
+    for key in KEYS:
+        async with session.get(f"{url}/{key}") as response:
+            assert response.status in (200, 404)
+            values.append((await response.text()).removeprefix(f"{key}=") if response.ok else None)
+    return values
+
+
+async def until_all_are(session, url, value):
+    async def are_there():
+        return set(await read(session, url)) == {value}
+
+    await until(are_there)
+
+
+@pytest.fixture
+def start(tmp_path):
+    """Start a replica as a process, and return it with its member's address and its URL."""
+
+    async def start(*seeds):
+        program = programs.start(sys.executable, cache.__file__, "127.0.0.1:0", *seeds)
+        await until(lambda: program.output.endswith("\n"), programs.describe)
+        return program, *program.output.split()[::2]
+
+    with closing(Programs(tmp_path)) as programs:
+        yield start
+
+
+async def test_the_keys_outlive_the_process_that_got_them(start, session):
+    first, seed, url = await start()
+    await write(session, url, "old")
+    second, _, url = await start(seed)
+    await until_all_are(session, url, "old")
+    first.terminate()
+    assert (await first.status(), first.log) == (0, "")
+    assert set(await read(session, url)) == {"old"}
+    second.terminate()
+    assert (await second.status(), second.log) == (0, "")
+
+
+async def test_an_evicted_replica_serves_nothing_stale_and_still_hands_off_later(start, session):
+    async with (
+        rapid.Cluster("127.0.0.1:0") as member,
+        rapid.Cluster("127.0.0.1:0", seeds=[member.endpoint]),  # for a majority
+        cache.serve(member, "127.0.0.1") as url,
+    ):
+        victim, _, own_url = await start(member.endpoint)
+        await write(session, own_url, "old")
+        victim.send_signal(signal.SIGSTOP)
+        await until(lambda: member.view.size == 2)
+        assert set(await read(session, url)) == {"old", None}
+        await write(session, url, "new")
+        victim.send_signal(signal.SIGCONT)
+        await until(lambda: len(cache.ring_of(member.view).members) == 2)
+        await until_all_are(session, url, "new")
+        victim.terminate()
+        assert await victim.status() == 0
+        assert set(await read(session, url)) == {"new"}
