@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 INTERNAL = {
     f"rapid.integrations.{name}"
     for name in (
-        *("channel_queues", "metrics", "services", "standing", "startup", "tally"),
+        *("channel_queues", "grpc_calls", "metrics", "services", "standing", "startup", "tally"),
         *("topic", "topic_member", "topic_relay"),
     )
 }
