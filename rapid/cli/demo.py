@@ -20,6 +20,7 @@ from rapid.bench.layout import Layout
 from rapid.bench.machine import read_machine
 from rapid.cli.agreement import summary
 from rapid.cli.display import Display, display_for
+from rapid.errors import RapidError
 from rapid.parsing import duration
 from rapid.proto.values import MEMBERS_LIMIT
 
@@ -105,7 +106,12 @@ def _check_room(nodes: int) -> str | None:
     """Return why this machine cannot run so many processes, or None when it can."""
     if nodes > MEMBERS_LIMIT:
         return f"a cluster holds at most {MEMBERS_LIMIT:,} members, got {nodes:,}; lower --nodes"
-    needs, machine = capacity.estimate(peers.named("rapid"), nodes, Layout()), read_machine()
+    try:
+        machine = read_machine()
+    except (ImportError, OSError, RapidError) as problem:  # the demo itself needs neither psutil nor /proc
+        print(f"rapid demo: warning: cannot check that the processes fit: {problem}", file=sys.stderr)
+        return None
+    needs = capacity.estimate(peers.named("rapid"), nodes, Layout())
     line = f"a cluster of {nodes:,} needs {needs}"
     if needs.memory > machine.available:
         return f"{line}, but {machine.available / 1e9:.2f} GB are available; lower --nodes"
