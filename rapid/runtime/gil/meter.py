@@ -32,8 +32,8 @@ WAKEUPS_OF_START = 50
 """The wake-ups that the thread's own work may have between two sleeps, while gRPC starts its threads."""
 STRAY_WAKEUPS = 5
 """The wake-ups in one reading that may have other causes, such as a mutex."""
-WAKEUPS_OF_WRITE = 20
-"""The wake-ups that a disk causes during one write of the state file."""
+WAKEUPS_OF_WRITE = 15
+"""The wake-ups that a disk causes during one write of the state file: about three for each fsync."""
 
 
 class Wait(NamedTuple):
@@ -88,9 +88,10 @@ class Meter:
         return wait
 
     def skip_write(self, now: float) -> bool:
-        """Leave out the write since the last reading. Return False if it mostly waited for the GIL."""
+        """Leave out the write since the last reading. Return False if waits for the GIL explain it."""
         wakeups = resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw - self._usage.ru_nvcsw
-        if 2 * (wakeups - WAKEUPS_OF_WRITE) * (sys.getswitchinterval() + TIMER_SLACK) > now - self._read_at:
+        timed = (wakeups - WAKEUPS_OF_WRITE) * (sys.getswitchinterval() + TIMER_SLACK)
+        if SLOWEST_WAKEUP * timed > now - self._read_at:
             return False
         self._usage, self._read_at = resource.getrusage(resource.RUSAGE_THREAD), now
         return True

@@ -35,7 +35,11 @@ def test_a_suspension_has_no_wake_ups(monkeypatch):
     assert read(monkeypatch, late=20, wakeups=1) == [(20, False)]
 
 
-@pytest.mark.parametrize(("wakeups", "stalls"), [(15, []), (3900, [(20, True)])], ids=["disk", "GIL"])
+@pytest.mark.parametrize(
+    ("wakeups", "stalls"),
+    [(15, []), (3900, [(20, True)]), (1500, [(20, True)])],
+    ids=["disk", "GIL", "loaded machine"],
+)
 def test_a_write_is_left_out_unless_it_has_waited_for_the_gil(monkeypatch, wakeups, stalls):
     assert read(monkeypatch, late=20, wakeups=wakeups, is_write=True) == stalls
 
