@@ -1,14 +1,11 @@
-"""Finds keys and signatures in a certificate chain that OpenSSL accepts and gRPC's BoringSSL does not.
-
-It reads DER itself because the check must work without extras: it keeps a member on its old certificate when
-an unusable one is rotated in. The dates are read here too, since ``ssl`` gives none for an authority.
-"""
+"""Finds keys, signatures and extensions in a chain that OpenSSL accepts and gRPC's BoringSSL does not."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import datetime
 from itertools import pairwise
+
+from rapid.transport.der import Certificate, children, read_certificate, split
 
 # Algorithms are identified by the contents of their DER-encoded AlgorithmIdentifier, in hex.
 _RSA = "06092a864886f70d0101"
@@ -44,6 +41,13 @@ _SIGNATURES = (
 _PSS_SALTS = {_SHA2 + "01": 32, _SHA2 + "02": 48, _SHA2 + "03": 64}
 """gRPC accepts PSS padding only with a salt as long as the digest."""
 
+_KEY_USAGE, _ALTERNATIVE_NAMES, _NAME_CONSTRAINTS = "551d0f", "551d11", "551d1e"
+_NEVER_CRITICAL = {"551d1f": "CRL distribution points", "2b0601050507300105": "OCSP no check"}
+_IP_ADDRESS = 0x87
+"""The tag of an address among names."""
+_DIGITAL_SIGNATURE = b"\x80"
+"""The first bit of a key usage."""
+
 
 def find_unsupported(chain: Sequence[bytes]) -> tuple[str, str] | None:
     """Return the field of :class:`rapid.TLS` to blame and the problem, or None when gRPC accepts the chain.
@@ -66,55 +70,46 @@ def find_unsupported(chain: Sequence[bytes]) -> tuple[str, str] | None:
                 "has a signature that gRPC cannot verify; sign with SHA-256, SHA-384 or SHA-512, "
                 "and give PSS padding a salt as long as the digest"
             )
+    return _find_unsupported_extension([read_certificate(one) for one in chain])
+
+
+def _find_unsupported_extension(chain: Sequence[Certificate]) -> tuple[str, str] | None:
+    usage = chain[0].extensions.get(_KEY_USAGE)
+    if usage and chain[0].key.hex()[4:].startswith(_CURVE) and usage.content[1:2] < _DIGITAL_SIGNATURE:
+        return "certificate", "lacks the key usage digitalSignature, which gRPC requires; issue it with that"
+    has_address = False
+    for link in chain:
+        field = "ca" if link is chain[-1] else "certificate"
+        # gRPC does not examine the trusted authority for these
+        for name, title in _NEVER_CRITICAL.items() if field == "certificate" else ():
+            if name in link.extensions and link.extensions[name].is_critical:
+                return field, f"has a critical extension that gRPC rejects ({title}); make it non-critical"
+        subtrees = (one for kind in children(_content(link, _NAME_CONSTRAINTS)) for one in children(kind))
+        if has_address and any(subtree[0] == _IP_ADDRESS for subtree in subtrees):
+            return field, (
+                "has an authority with name constraints on IP addresses, which gRPC cannot verify; use an"
+                " authority without them, or issue the members' certificates for DNS names only"
+            )
+        has_address |= any(tag == _IP_ADDRESS for tag, _ in split(_content(link, _ALTERNATIVE_NAMES)))
     return None
 
 
-def read_validity(certificate: bytes) -> tuple[float, float]:
-    """Return the Unix times from which and until which a verified certificate in DER is valid."""
-    start, end = map(_parse_time, _children(_signed_fields(certificate)[3]))
-    return start, end
-
-
-def _parse_time(value: bytes) -> float:
-    text = value.decode()
-    if len(text) == len("YYMMDDHHMMSSZ"):  # RFC 5280 has these years run from 1950 to 2049
-        text = ("19" if text >= "50" else "20") + text
-    return datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp()
-
-
-def _signed_fields(certificate: bytes) -> list[bytes]:
-    """Return the serial number, signature algorithm, issuer, validity, subject, key, and what follows."""
-    signed = _children(_children(certificate)[0])[0]
-    # the version is absent in certificates of version 1
-    return _children(signed)[1 if signed[0] == 0xA0 else 0 :]
+def _content(certificate: Certificate, extension: str) -> bytes:
+    return certificate.extensions[extension].content if extension in certificate.extensions else b""
 
 
 def _key_type(certificate: bytes) -> str:
-    key_info = _signed_fields(certificate)[5]
-    algorithm = _children(key_info)[0].hex()
+    algorithm = children(read_certificate(certificate).key)[0].hex()
     return next((name for prefix, name in KEYS.items() if algorithm.startswith(prefix)), "unknown")
 
 
 def _is_verifiable(certificate: bytes) -> bool:
-    algorithm = _children(_children(certificate)[0])[1]
+    algorithm = children(children(certificate)[0])[1]
     if not algorithm.hex().startswith(_RSA + "0a"):
         return algorithm.hex().startswith(_SIGNATURES)
-    parameters = _children(algorithm)[1].hex()
+    parameters = children(algorithm)[1].hex()
     # the digest is named twice: for the message, and for the mask
     return any(
         parameters.count(digest) == 2 and parameters.endswith(f"a2030201{salt:02x}")
         for digest, salt in _PSS_SALTS.items()
     )
-
-
-def _children(der: bytes) -> list[bytes]:
-    """Return the contents of each of the consecutive DER values."""
-    values, at = [], 0
-    while at < len(der):
-        size, at = der[at + 1], at + 2
-        if size > 0x80:
-            length_size = size - 0x80
-            size, at = int.from_bytes(der[at : at + length_size]), at + length_size
-        values.append(der[at : at + size])
-        at += size
-    return values

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 import ssl
+import time
 from collections.abc import Mapping
 from typing import Any, Protocol
 
 from rapid.errors import TLSError
-from rapid.transport.algorithms import find_unsupported, read_validity
+from rapid.transport.algorithms import find_unsupported
+from rapid.transport.bundle import Bundle
+from rapid.transport.der import read_certificate
 
 Path = str | os.PathLike[str]
 Contents = tuple[bytes, bytes, bytes]
@@ -19,6 +22,8 @@ KEY_ERRORS = {
     "KEY_VALUES_MISMATCH": "does not belong to the certificate",
     "EE_KEY_TOO_SMALL": "is too short; create one with at least 2048 bits",
 }
+_WRONG_DATES = {9: "is not yet valid", 10: "has expired"}
+"""OpenSSL's codes for a certificate outside its validity."""
 
 
 class Files(Protocol):
@@ -41,7 +46,7 @@ def names_in(tls: Files, contents: Contents) -> Findings:
     again.
     """
     server, client = (_context(tls, contents, server_side=server_side) for server_side in (True, False))
-    return _try_handshake(server, client, tls)
+    return _try_handshake(server, client, tls, Bundle(*contents[:2], time.time()))
 
 
 def _context(tls: Files, contents: Contents, *, server_side: bool) -> ssl.SSLContext:
@@ -84,26 +89,41 @@ def _trust(context: ssl.SSLContext, field: str, path: Path, pem: bytes) -> None:
         raise TLSError(field, f"{os.fspath(path)} holds no certificate in PEM, or part of one") from error
 
 
-def _try_handshake(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files) -> Findings:
+def _shake_hands(server: ssl.SSLContext, client: ssl.SSLContext) -> ssl.SSLObject:
+    """Return the client's end of a connection within this process."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    dialled = client.wrap_bio(to_client, to_server)
+    waiting = [dialled, server.wrap_bio(to_server, to_client, server_side=True)]
+    while waiting:
+        for end in tuple(waiting):
+            try:
+                end.do_handshake()
+            except ssl.SSLWantReadError:
+                continue
+            waiting.remove(end)
+    return dialled
+
+
+def _try_handshake(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files, bundle: Bundle) -> Findings:
     """Return the names and dates of the certificate, read in a TLS handshake within this process.
 
     The handshake fails now if peers with the same ``ca`` would reject the certificate later.
     """
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    dialled = client.wrap_bio(to_client, to_server)
-    waiting = [dialled, server.wrap_bio(to_server, to_client, server_side=True)]
     try:
-        while waiting:
-            for end in tuple(waiting):
-                try:
-                    end.do_handshake()
-                except ssl.SSLWantReadError:
-                    continue
-                waiting.remove(end)
+        dialled = _shake_hands(server, client)
+        # OpenSSL stops at a trusted intermediate authority, but gRPC goes on to its root if ``ca`` has that
+        client.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
+        try:
+            dialled = _shake_hands(server, client)
+        except ssl.SSLCertVerificationError as error:
+            if error.verify_code in _WRONG_DATES:
+                raise
     except ssl.SSLCertVerificationError as error:
+        why = error.verify_message
+        if error.verify_code in _WRONG_DATES and bundle.blames_authority:
+            why = f"an authority's certificate {_WRONG_DATES[error.verify_code]}; renew the authority"
         raise TLSError(
-            "certificate",
-            f"{os.fspath(tls.certificate)} is not valid under {os.fspath(tls.ca)}: {error.verify_message}",
+            "certificate", f"{os.fspath(tls.certificate)} is not valid under {os.fspath(tls.ca)}: {why}"
         ) from error
     except ssl.SSLError as error:
         raise TLSError("certificate", f"{os.fspath(tls.certificate)}: {error.reason}") from error
@@ -114,8 +134,10 @@ def _try_handshake(server: ssl.SSLContext, client: ssl.SSLContext, tls: Files) -
     found: Mapping[str, Any] = dialled.getpeercert() or {}
     names: list[tuple[str, str]] = list(found.get("subjectAltName", ()))
     dns, addresses = ([name for kind, name in names if kind == wanted] for wanted in ("DNS", "IP Address"))
-    links = [*(("certificate", one) for one in chain[:-1] or chain), ("ca", chain[-1])]
-    validity = tuple((field, *read_validity(one)) for field, one in links)
+    links = [read_certificate(one) for one in chain]
+    ends = [("certificate", links[0].start, links[0].end)]
+    ends += [("certificate", one.start, bundle.find_end(one)) for one in links[1:-1]]
+    validity = (*ends, ("ca", links[-1].start, bundle.find_end(links[-1])))
     return dns, addresses, *validity
 
 

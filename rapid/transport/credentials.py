@@ -127,9 +127,9 @@ class Credentials:
             return _for_server(self._served)
 
     def _reload_if_changed(self) -> None:
-        """Reload the files when they have changed, or were not valid the last time."""
+        """Reload the files if they have changed or were not valid, or another of their authorities is due."""
         seen = fingerprint_files(self.tls)
-        if seen == self._fingerprints:
+        if seen == self._fingerprints and time.time() < self._newest.stale_at:
             self.rejection = None
             return
         try:

@@ -104,11 +104,22 @@ def handshake_problem(details: str, *, secure: bool, secret: bool = False) -> st
     if unverified := re.search(_UNVERIFIED, details, re.IGNORECASE):
         if secret:
             return f"{_FAILED}: the secrets differ, or it uses certificate files and no secret"
-        why = f": {unverified['why'].strip()}" if unverified["why"] else ""
-        return f"{_FAILED}: its certificate is not valid under this member's ca{why}"
+        return f"{_FAILED}: {_explain_unverified((unverified['why'] or '').strip())}"
     if "hostname verification" in text or "peer name" in text:
         return f"{_FAILED}: its certificate does not name it"
     # a handshake also times out with a suspended process
     if "handshake" in text and ("ssl" in text or "tsi_" in text) and not is_closure(details):
         return f"{_FAILED}: {details}"
     return None
+
+
+def _explain_unverified(why: str) -> str:
+    """Word gRPC's reason, which may concern any certificate of the chain. Old releases give none."""
+    invalid = "is not valid under this member's ca"
+    if "name constraint" in why and "unsupported" in why:
+        return f"gRPC cannot verify the name constraints of its authority, so its chain {invalid}: {why}"
+    if "expired" in why or "not yet valid" in why:
+        return f"its chain {invalid}: {why}; check the dates of its authorities too, and the clocks"
+    if not why:
+        return f"its certificate {invalid}, or an authority has expired or has IP name constraints"
+    return f"its certificate {invalid}: {why}"

@@ -5,9 +5,11 @@ from __future__ import annotations
 import codecs
 import logging
 import os
+import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
+from math import inf
 from typing import Any, Literal, overload
 
 from rapid.arguments import is_misread_as_flag
@@ -15,6 +17,7 @@ from rapid.errors import WITHOUT_SSL, TLSError
 from rapid.log import log
 from rapid.parsing import unquote
 from rapid.transport import secret as shared
+from rapid.transport.bundle import Bundle
 
 Fingerprint = tuple[int, ...] | None
 Name = str | IPv4Address | IPv6Address
@@ -74,7 +77,15 @@ class TLS:
                 )
             if not self.server_name or isinstance(name_of(self.server_name), IPv4Address | IPv6Address):
                 raise TLSError("server_name", f"{self.server_name!r} is not a DNS name")
-        load(self)
+        found = load(self)
+        if Bundle(found.ca, found.certificate, time.time()).is_ambiguous:
+            log.report(
+                logging.WARNING,
+                "two authorities have the same name",
+                path=os.fspath(self.ca),
+                reason="they have different keys and no key identifiers, so gRPC tries only one of them",
+                remedy="give the new authority another subject name",
+            )
 
     @staticmethod
     def from_secret(secret: str | bytes, *also_accepted: str | bytes) -> TLS:
@@ -146,9 +157,10 @@ class Material:
         names: The host names and addresses in the certificate.
         validity: The field, the start and the end (Unix times) of each certificate that can expire.
         doubts: Warnings about the secrets from which all this is derived.
+        stale_at: The Unix time at which the same files may give other material.
     """
 
-    __slots__ = ("ca", "certificate", "doubts", "key", "names", "validity")
+    __slots__ = ("ca", "certificate", "doubts", "key", "names", "stale_at", "validity")
 
     def __init__(
         self,
@@ -158,9 +170,10 @@ class Material:
         names: frozenset[Name],
         validity: tuple[tuple[str, float, float], ...] = (),
         doubts: tuple[str, ...] = (),
+        stale_at: float = inf,
     ) -> None:
         self.ca, self.certificate, self.key = ca, certificate, key
-        self.names, self.validity, self.doubts = names, validity, doubts
+        self.names, self.validity, self.doubts, self.stale_at = names, validity, doubts, stale_at
 
     def __getstate__(self) -> list[Any]:
         return [self.ca, self.certificate, self.key, self.names, self.validity, self.doubts]
@@ -232,12 +245,14 @@ def load(tls: TLS) -> Material:
         if missing.name not in ("ssl", "_ssl"):
             raise
         raise TLSError("tls", f"certificates cannot be checked: {WITHOUT_SSL}") from missing
-    before = _read(tls)
-    dns, addresses, *validity = names_in(tls, before)
+    ca, certificate, key = before = _read(tls)
+    bundle = Bundle(ca, certificate, time.time())
+    used = bundle.drop_outdated(ca), bundle.drop_outdated(certificate), key
+    dns, addresses, *validity = names_in(tls, used)
     # OpenSSL takes the chain and the key from their files only, and may have read something else
     if _read(tls) != before:
         raise TLSError("certificate", "the files changed while they were read")
-    return Material(*before, names_of(dns, addresses), tuple(validity))
+    return Material(*used, names_of(dns, addresses), tuple(validity), stale_at=bundle.changes_at)
 
 
 def fingerprint_files(tls: TLS) -> tuple[Fingerprint, ...]:
@@ -260,12 +275,12 @@ def name_of(host: str) -> Name:
     try:
         return ip_address(host)
     except ValueError:
-        return host.lower()
+        return host.lower().removesuffix(".")
 
 
 def names_of(dns: Iterable[str], addresses: Iterable[str]) -> frozenset[Name]:
     """Parse the DNS names and IP addresses of a certificate."""
-    return frozenset([*(name.lower() for name in dns), *map(name_of, addresses)])
+    return frozenset([*(name.lower().removesuffix(".") for name in dns), *map(name_of, addresses)])
 
 
 def covers(names: frozenset[Name], host: str) -> bool:
