@@ -6,8 +6,9 @@ address of a name is a seed. With TLS names are dialled as they are written, sin
 them.
 
 A provider that raises or takes too long does not stop the member: the last good answer stays in use. The
-limit is five ``settings.join_attempt_timeout``; :func:`command` has its own, and :func:`witness` allows up
-to two sevenths of a long ``wait``. The failure is logged once and counted in ``stats`` as
+limit is five ``settings.join_attempt_timeout``, and the same again for resolving names; :func:`command` has
+its own, and :func:`witness` allows up to two sevenths of a long ``wait``. Except for a witness, a name that
+resolves later is used at the next attempt. The failure is logged once and counted in ``stats`` as
 ``seed_lookups_failed``. A member whose provider returns no seeds waits for some.
 """
 
@@ -27,18 +28,26 @@ from rapid.durations import Duration, to_seconds
 from rapid.errors import EndpointError, SettingsError
 from rapid.overlay.member import Endpoint
 from rapid.parsing import decode, parse_address_lines
-from rapid.runtime.seeds import CurrentProvider, Directory, SeedProvider, TimedProvider, as_seeds, static
+from rapid.runtime.seeds import (
+    CurrentProvider,
+    Directory,
+    ResolvingProvider,
+    SeedProvider,
+    TimedProvider,
+    as_seeds,
+    static,
+)
 from rapid.runtime.witness import Witnessing
 from rapid.transport.daemon_thread import on_daemon_thread
 
 if TYPE_CHECKING:
     from dns.asyncresolver import Resolver
-    from dns.name import Name
-    from dns.resolver import Answer
 
 __all__ = ["SeedProvider", "command", "directory", "dns", "file", "kubernetes", "srv", "static", "witness"]
 
 _SIZE_LIMIT = 1 << 20
+_QUERY_LIFETIME = 30.0
+"""Seconds that a query for SRV records may take. dnspython's 5 s can end with the first name server's."""
 
 
 def dns(name: str, port: int) -> SeedProvider:
@@ -63,8 +72,10 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
     Args:
         name: The name of the service, such as ``_rapid._tcp.example.org``. Without a dot at its end it is
             also tried in the search domains of this machine.
-        resolver: A resolver of dnspython, for instance for a DNS server of your own. By default each look-up
-            follows the configuration that the machine has at the time.
+        resolver: A resolver of dnspython, for instance for a DNS server of your own. A member then takes the
+            addresses of the targets from the answer, or else from this resolver, or else from the system,
+            unless you call this provider from another one. By default each look-up follows the configuration
+            that the machine has at the time.
 
     Raises:
         SettingsError: dnspython is not installed, or the name is not valid in the DNS.
@@ -73,6 +84,8 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
         from dns.asyncresolver import Resolver
         from dns.exception import DNSException
         from dns.name import from_text
+
+        from rapid.runtime.srv_records import SrvRecords
     except ImportError as error:
         raise SettingsError(
             "seeds", "SRV records need dnspython: pip install 'rapid-membership[dns]'"
@@ -84,42 +97,16 @@ def srv(name: str, *, resolver: Resolver | None = None) -> SeedProvider:
             "seeds",
             f"{name!r} is not a valid name in the DNS: {error}; give one such as _rapid._tcp.example.org",
         ) from error
+    if resolver is not None:
+        records = SrvRecords(wanted, resolver)
+        return ResolvingProvider(records.list_targets, records.getaddrinfo)
 
     async def provide() -> list[Endpoint]:
-        answer = await _resolve_srv(resolver or Resolver(), wanted)
-        records = sorted(
-            (record.priority, -record.weight, record.target.to_text(omit_final_dot=True), record.port)
-            for record in answer
-        )
-        # a target of "." says that there is no such service
-        return [Endpoint.checked(target, port) for _, _, target, port in records if target != "."]
+        configured = Resolver()
+        configured.lifetime = _QUERY_LIFETIME
+        return await SrvRecords(wanted, configured).list_targets()
 
     return provide
-
-
-async def _resolve_srv(resolver: Resolver, name: Name) -> Answer:
-    """Try the name in each search domain, in the order of the C library.
-
-    dnspython's own search stops at a domain that answers without SRV records, as one with a wildcard does.
-    """
-    from dns.name import NameTooLong, root
-    from dns.resolver import NXDOMAIN, NoAnswer, NoNameservers
-
-    candidates = [name.derelativize(root)]
-    if not name.is_absolute():
-        searched = []
-        for domain in resolver.search or [resolver.domain]:
-            with suppress(NameTooLong):
-                searched.append(name.derelativize(domain))
-        has_enough_dots = len(name) > (1 if resolver.ndots is None else resolver.ndots)
-        candidates = candidates + searched if has_enough_dots else searched + candidates
-    errors: list[Exception] = []
-    for candidate in dict.fromkeys(candidates):
-        try:
-            return await resolver.resolve(candidate, "SRV", search=False)
-        except (NXDOMAIN, NoAnswer, NoNameservers) as error:
-            errors.append(error)
-    raise errors[list(dict.fromkeys(candidates)).index(name.derelativize(root))]
 
 
 def kubernetes(

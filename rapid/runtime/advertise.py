@@ -19,7 +19,9 @@ from rapid.runtime.own_host import (
     resolve_host,
 )
 from rapid.runtime.seeds import Discovery, SeedProvider, lookup_timeout
+from rapid.runtime.witness import Witnessing
 from rapid.settings import Settings
+from rapid.transport.resolver import LookUp
 
 AUTO = Endpoint("", 0)
 """Stands for ``"auto"``. No valid address has an empty host."""
@@ -72,13 +74,14 @@ async def _detect_without_seeds(bound: Endpoint) -> tuple[str, str]:
 async def _detect_by_seeds(
     bound: Endpoint, seeds: SeedProvider, settings: Settings, stopping: asyncio.Event
 ) -> tuple[str, str]:
-    discovery = Discovery(seeds, lookup_timeout(settings), Counter(), as_written=True)
+    provider = seeds.provide if isinstance(seeds, Witnessing) else seeds
+    discovery = Discovery(provider, lookup_timeout(settings), Counter(), as_written=True)
     timeout, problem = min(settings.join_timeout, DETECTION_TIMEOUT), "no seed was found"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout):
             while not stopping.is_set():
                 listed = await discovery.addresses(AUTO)
-                if found := await _choose(bound, listed):
+                if found := await _choose(bound, listed, discovery.look_up):
                     return found
                 if listed and all([await _is_mapped_to_loopback(seed.host) for seed in listed]):
                     return _choose_interface(bound, listed[0].host)
@@ -91,12 +94,13 @@ async def _detect_by_seeds(
     )
 
 
-async def _choose(bound: Endpoint, seeds: list[Endpoint]) -> tuple[str, str] | None:
+async def _choose(bound: Endpoint, seeds: list[Endpoint], look_up: LookUp | None) -> tuple[str, str] | None:
     """Return the host to advertise and the reason, or None when these seeds do not show it."""
     # a host's own name often resolves to loopback, so only localhost and loopback addresses count as local
     remote = [seed for seed in seeds if not is_loopback(seed.host)]
     for seed in remote or seeds:
-        hosts = [host for host in await resolve_host(seed.host) if not (remote and is_loopback(host))]
+        found = await resolve_host(seed.host, look_up)
+        hosts = [host for host in found if not (remote and is_loopback(host))]
         for host in sorted(hosts, key=lambda host: (":" in host) != (":" in bound.host)):
             source = _source_for(host)
             if source is None or (remote and is_loopback(source)):

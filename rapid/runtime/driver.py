@@ -16,6 +16,7 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.protocol.context import ANY_NODE
 from rapid.protocol.durable import DurableState
+from rapid.protocol.lease.offers import has_offers
 from rapid.protocol.messages import Header, Message, Probe
 from rapid.protocol.node import Node
 from rapid.protocol.outputs import (
@@ -39,7 +40,7 @@ from rapid.runtime.inbox import Inbox, Received
 from rapid.runtime.options import Options
 from rapid.runtime.own_host import Listener
 from rapid.runtime.own_ports import bind_port
-from rapid.runtime.seeds import Directory, Discovery, lookup_timeout
+from rapid.runtime.seeds import Directory, Discovery, Reuse, lookup_timeout
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.environment import Environment, environment
 from rapid.runtime.stall_watch import StallWatch
@@ -55,6 +56,8 @@ if TYPE_CHECKING:
 TIMER_RESOLUTION = 0.0002
 """Seconds by which a deadline must move to set the timer again. It is converted between two clocks, so the
 same deadline gives a slightly different time after each input."""
+REUSE = 12
+"""The longest time for which an idle member reuses a name's addresses, in ``seed_probe_interval``."""
 RANDOM_PORT = "a voter has a random port: when most voters are killed, their successors cannot join"
 RANDOM_PORT_REMEDY = "give it a fixed port, votes=False, or seeds=rapid.discovery.directory(...)"
 
@@ -114,6 +117,7 @@ class Driver:
         self._error: BaseException | None = None
         self._core: Node | None = None
         self._installed: Configuration | None = None
+        self._joined_at = 0.0
         self._checks: HealthChecks | None = None
         if options.health_check is not None:
             from rapid.runtime.health_checks import HealthChecks
@@ -304,6 +308,7 @@ class Driver:
         try:
             me = await bind_port(transport, listen)
             if self._discovery is not None:
+                transport.resolver.look_up = self._discovery.look_up
                 self._discovery.listener = await Listener.locate(me)
             if advertise == AUTO:
                 seeds = options.seeds if self._registration is None else None  # those are on this host
@@ -434,7 +439,10 @@ class Driver:
     async def _discover(self, then: Callable[[Node, Sequence[Endpoint], float], None]) -> None:
         assert self._discovery is not None
         assert self._known_as is not None, "join() comes after start() has bound the port"
-        self._seeds = seeds = await self._discovery.addresses(self._known_as)
+        seeds = await self._discovery.addresses(self._known_as, reuse := self._allow_reuse())
+        if reuse and not self._allow_reuse():  # a first lease may wait for this look-up
+            seeds = await self._discovery.addresses(self._known_as)
+        self._seeds = seeds
         self.transport.openings.seeds = frozenset(seeds)
         log.debug("seeds looked up", local=str(self._known_as), seeds=[str(seed) for seed in seeds])
         self._turn(lambda core, now: then(core, seeds, now))
@@ -442,6 +450,17 @@ class Driver:
             self._turn(lambda core, now: core.on_ended(ended, now))
         if (proofs := self._proofs) is not None:
             self._turn(lambda core, now: core.rule_out_rivals(proofs.is_only_cluster, now))
+
+    def _allow_reuse(self) -> Reuse | None:
+        """Let an idle member resolve names less often. Exclusive work relies on prompt look-ups."""
+        core, view = self._core, self._installed
+        if core is None or view is None or core.epoch is None or core.epoch.quorum_lost:
+            return None
+        if self._uses_lease or any(view.summarise(_any_offers)):
+            return None
+        # clusters that were founded together merge only while they are young
+        seconds = min((clock() - self._joined_at) / 4, REUSE * self._options.settings.seed_probe_interval)
+        return Reuse(seconds, lambda address: self.transport.aliases.find_responder(address) in view)
 
     def _turn(self, step: Callable[[Node, float], None]) -> None:
         """Pass one input to the node, then carry out all its outputs."""
@@ -497,6 +516,8 @@ class Driver:
                 self._checks.begin(member, sequence)
 
     def _on_installed(self, event: Installed) -> None:
+        if self._installed is None or self._installed.cluster_id != event.configuration.cluster_id:
+            self._joined_at = clock()
         self._installed = event.configuration
         self.transport.release_seeds()
         if self._proofs is not None:
@@ -532,3 +553,7 @@ class Driver:
             self._arm(deadline)
         else:
             self._turn(lambda core, now: core.wake(now))
+
+
+def _any_offers(members: tuple[Member, ...]) -> bool:
+    return any(map(has_offers, members))

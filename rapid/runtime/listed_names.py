@@ -10,7 +10,7 @@ from functools import partial
 from rapid.overlay.member import Endpoint
 from rapid.parsing import normalize_address
 from rapid.runtime.seeds import resolve
-from rapid.transport.resolver import explained, is_address
+from rapid.transport.resolver import LookUp, explain_delay, explained, is_address
 
 _DENIALS = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 
@@ -22,9 +22,9 @@ class ListedNames:
     a census waits for the replicas behind it. ``errors`` has the reasons for both.
     """
 
-    def __init__(self, timeout: float) -> None:
+    def __init__(self, timeout: float, look_up: LookUp | None = None) -> None:
         self.errors: dict[Endpoint, str] = {}
-        self._timeout = timeout
+        self._timeout, self._getaddrinfo = timeout, look_up
         self._running: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
         self._failing: set[Endpoint] = set()
 
@@ -74,13 +74,13 @@ class ListedNames:
         for name, task in tasks.items():
             if not task.done() and name not in self._failing:
                 self._failing.add(name)
-                self.errors[name] = f"its name was not resolved within {self._timeout:g} s"
+                self.errors[name] = explain_delay(self._timeout)
         return {name: task.result() for name, task in tasks.items() if name not in self._failing}
 
     async def _look_up(self, name: Endpoint) -> list[Endpoint]:
         addresses: list[Endpoint] = []
         try:
-            addresses = await resolve(name)
+            addresses = await resolve(name, self._getaddrinfo)
             self.errors.pop(name, None)
         except (OSError, UnicodeError) as error:  # the latter for a label that is empty or too long
             self.errors[name] = explained(error)

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from rapid.overlay.member import Endpoint
 from rapid.transport import resolver
 from rapid.transport.free_port import is_free
-from rapid.transport.resolver import is_address
+from rapid.transport.resolver import LookUp, is_address
 
 _SIOCGIFFLAGS, _SIOCGIFADDR, _IFF_RUNNING = 0x8913, 0x8915, 0x40
 """Linux's requests for the flags and the IPv4 address of an interface, and the flag of a working link."""
@@ -88,12 +88,13 @@ def is_local(host: str) -> bool:
     return True
 
 
-async def resolve_host(host: str) -> list[str]:
+async def resolve_host(host: str, look_up: LookUp | None = None) -> list[str]:
     """Return the addresses of a host, in the system's order; none if its name does not resolve."""
     if is_address(host):
         return [host]
     try:
-        return list(dict.fromkeys(str(each[0]) for *_, each in await resolver.getaddrinfo(host, 0)))
+        found = await (look_up or resolver.getaddrinfo)(host, 0)
+        return list(dict.fromkeys(str(each[0]) for *_, each in found))
     except (OSError, UnicodeError):
         return []
 

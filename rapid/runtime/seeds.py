@@ -8,7 +8,8 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_address
-from typing import TYPE_CHECKING
+from math import inf
+from typing import TYPE_CHECKING, NamedTuple
 
 from rapid.concurrency.calling import attempt, attempt_apart
 from rapid.errors import EndpointError
@@ -17,9 +18,10 @@ from rapid.overlay.member import Endpoint, as_endpoint
 from rapid.parsing import normalize_address
 from rapid.runtime.own_host import Listener, is_local, is_own_name
 from rapid.runtime.own_host import is_wildcard as is_wildcard
+from rapid.runtime.services.clock import clock
 from rapid.settings import Settings
 from rapid.transport import resolver
-from rapid.transport.resolver import explained, is_address
+from rapid.transport.resolver import ABOUT_NAME, LookUp, explain_delay, explained, is_address
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -67,6 +69,24 @@ class CurrentProvider:
 
 
 @dataclass(frozen=True)
+class ResolvingProvider:
+    """A provider that resolves the names of its seeds itself."""
+
+    provide: SeedProvider
+    look_up: LookUp
+
+    async def __call__(self) -> Iterable[str | Endpoint]:
+        return await self.provide()
+
+
+class Reuse(NamedTuple):
+    """Allows a name's answer to be used again for some ``seconds``, if it leads only to members."""
+
+    seconds: float
+    is_member: Callable[[Endpoint], bool]
+
+
+@dataclass(frozen=True)
 class Directory:
     """A provider in which each member registers itself; see :func:`rapid.discovery.directory`."""
 
@@ -99,6 +119,11 @@ class Directory:
 def lookup_timeout(settings: Settings) -> float:
     """Return the seconds that a provider may take, and the resolution of a name after it."""
     return 5 * settings.join_attempt_timeout
+
+
+def is_lookup_error(error: str) -> bool:
+    """Return whether an error of a seed is that of the provider or of a name, and not of a connection."""
+    return error.startswith(PROVIDER) or f": {ABOUT_NAME}" in error
 
 
 def as_seeds(values: Iterable[str | Endpoint]) -> tuple[Endpoint, ...]:
@@ -140,6 +165,8 @@ class Discovery:
         self.listener: Listener | None = None
         self.loopback_problem: str | None = None
         """Why the seeds on other hosts cannot reach this member, if it listens only on loopback."""
+        self.look_up = provider.look_up if isinstance(provider, ResolvingProvider) else None
+        """The replacement for the system's resolver, if the provider has one."""
         self._provider = provider
         self._timeout = timeout
         self._stats = stats
@@ -147,9 +174,12 @@ class Discovery:
         self._seeds: Sequence[Endpoint] = ()
         self._addresses: dict[Endpoint, list[Endpoint]] = {}
         self._resolving: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
+        self._resolved_at: dict[Endpoint, float] = {}
+        self._late: dict[Endpoint, asyncio.Task[list[Endpoint]]] = {}
+        """The look-ups that have outlasted their timeout, until their result is used."""
         self._errors: dict[str, str] = {}
 
-    async def addresses(self, me: Endpoint) -> list[Endpoint]:
+    async def addresses(self, me: Endpoint, reuse: Reuse | None = None) -> list[Endpoint]:
         """Return the addresses of the seeds, in an order that is the same on all members.
 
         This member's own endpoint is not resolved. When all addresses of a name are local, it comes first.
@@ -157,8 +187,10 @@ class Discovery:
         # two spellings of an address are one seed, and this member recognises its own in any of them
         spellings = {normalize_address(me): me}
         self._seeds = [spellings.setdefault(normalize_address(seed), seed) for seed in await self._ask()]
-        found = await asyncio.gather(*(self._resolve(seed, me) for seed in self._seeds))
+        found = await asyncio.gather(*(self._resolve(seed, me, reuse) for seed in self._seeds))
         self._addresses = {seed: held for seed, held in self._addresses.items() if seed in self._seeds}
+        self._resolved_at = {seed: at for seed, at in self._resolved_at.items() if seed in self._addresses}
+        self._late = {seed: late for seed, late in self._late.items() if seed in self._seeds}
         current = {PROVIDER, *map(str, self._seeds)}
         self._errors = {what: why for what, why in self._errors.items() if what in current}
         addresses = list(dict.fromkeys(address for group in found for address in group))
@@ -194,22 +226,35 @@ class Discovery:
             self._report(PROVIDER, "it returned no seeds")
         return tuple(seeds)
 
-    async def _resolve(self, seed: Endpoint, me: Endpoint) -> list[Endpoint]:
+    async def _resolve(self, seed: Endpoint, me: Endpoint, reuse: Reuse | None) -> list[Endpoint]:
         listener = self.listener
         if seed == me or is_address(seed.host):
             return [seed]
         if self._as_written and not (listener and (listener.is_loopback or is_own_name(seed.host))):
             return [seed]
-        addresses = await self._look_up_name(seed, me)
-        if listener is not None:
-            addresses = listener.recognise(seed, addresses, me)
+        is_recent = (
+            reuse and seed not in self._late and clock() < self._resolved_at.get(seed, -inf) + reuse.seconds
+        )
+        if not (reuse and is_recent and all(map(reuse.is_member, self._recall(seed, me)))):
+            await self._look_up_name(seed, me)
+        return self._recall(seed, me)
+
+    def _recall(self, seed: Endpoint, me: Endpoint) -> list[Endpoint]:
+        """Return the seeds behind a name, by its last good answer."""
+        # an unresolved seed is kept, because the bootstrap election counts all seeds
+        addresses = self._addresses.get(seed) or [seed]
+        if self.listener is not None:
+            addresses = self.listener.recognise(seed, addresses, me)
         return [seed] if self._as_written and addresses != [me] else addresses
 
-    async def _look_up_name(self, seed: Endpoint, me: Endpoint) -> list[Endpoint]:
-        resolving = self._resolving.get(seed)
+    async def _look_up_name(self, seed: Endpoint, me: Endpoint) -> None:
+        late = self._late.pop(seed, None)
+        if late is not None and late.done() and late.exception() is not None:
+            late = None
+        resolving = late or self._resolving.get(seed)
         if resolving is None:
             # a thread that hangs cannot be ended: one for each name is enough
-            resolving = asyncio.get_running_loop().create_task(resolve(seed))
+            resolving = asyncio.get_running_loop().create_task(resolve(seed, self.look_up))
             resolving.add_done_callback(lambda done: self._finish_lookup(seed, done))
             self._resolving[seed] = resolving
         try:
@@ -217,17 +262,17 @@ class Discovery:
                 await asyncio.wait([resolving])  # a timeout does not cancel the task
                 addresses = resolving.result()
         except TimeoutError:
-            self._report(str(seed), f"its name was not resolved within {self._timeout:g} s")
+            self._late[seed] = resolving
+            self._report(str(seed), explain_delay(self._timeout))
         except (OSError, UnicodeError) as error:  # the latter for a label that is empty or too long
             self._report(str(seed), explained(error))
         else:
-            self._errors.pop(str(seed), None)
+            if late is None:  # otherwise each slow look-up would be logged anew
+                self._errors.pop(str(seed), None)
             if me in addresses and all(is_local(address.host) for address in addresses):
                 addresses.remove(me)
                 addresses.insert(0, me)
-            self._addresses[seed] = addresses
-        # an unresolved seed is kept, because the bootstrap election counts all seeds
-        return self._addresses.get(seed) or [seed]
+            self._addresses[seed], self._resolved_at[seed] = addresses, clock()
 
     def _check_loopback(self, listener: Listener, me: Endpoint) -> None:
         seeds = (address for seed in self._seeds for address in self._addresses.get(seed, [seed]))
@@ -252,9 +297,9 @@ class Discovery:
             log.warning("seeds cannot be looked up", seed=what, reason=why)
 
 
-async def resolve(seed: Endpoint) -> list[Endpoint]:
+async def resolve(seed: Endpoint, look_up: LookUp | None = None) -> list[Endpoint]:
     """Return the addresses of a name. Raises OSError, or UnicodeError when the name is not valid."""
-    answers = await resolver.getaddrinfo(seed.host, seed.port)
+    answers = await (look_up or resolver.getaddrinfo)(seed.host, seed.port)
     hosts = {str(address[0]) for *_, address in answers}
     return [Endpoint(host, seed.port) for host in sorted(hosts, key=_by_address)]
 

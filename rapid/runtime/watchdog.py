@@ -25,7 +25,7 @@ from rapid.protocol.outputs import (
 from rapid.protocol.recovery.listing import wait_for_lag
 from rapid.runtime import causes, reloaders
 from rapid.runtime.journal import REMOVALS
-from rapid.runtime.seeds import PROVIDER
+from rapid.runtime.seeds import is_lookup_error
 from rapid.runtime.services.clock import clock
 from rapid.runtime.services.survey import find_grantor, lock_blocks
 from rapid.runtime.stall_watch import PAUSE
@@ -344,7 +344,7 @@ class Watchdog:
             self._could_work_since = now
             is_young = now - self.started_at < WARM_UP * (self.options.witness_wait or 0.0)
             self.lease.is_warming_up = is_young and not self._was_cleared
-            failures = [error for error in self.driver.seed_errors() if error.startswith(PROVIDER)]
+            failures = list(filter(is_lookup_error, self.driver.seed_errors()))[: causes.NAMED]
             return "; ".join([f"no exclusive work runs here, because {obstacle}", *failures])
         self._was_cleared = True
         since = max(self._could_work_since, self.driver.stalls.pause.ended_at)

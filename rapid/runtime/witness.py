@@ -17,7 +17,7 @@ from rapid.protocol.recovery.listing import DEFAULT_WAIT, LOOKUPS, SHORTEST_WAIT
 from rapid.protocol.recovery.siblings import SEARCH_VALIDITY, Sibling, SiblingSearch
 from rapid.protocol.recovery.witness import NO_DETAILS, Details
 from rapid.runtime.listed_names import ListedNames
-from rapid.runtime.seeds import FAILED, PROVIDER, CurrentProvider, Discovery, SeedProvider
+from rapid.runtime.seeds import FAILED, PROVIDER, CurrentProvider, Discovery, Reuse, SeedProvider
 from rapid.runtime.services.clock import clock
 from rapid.settings import Settings
 
@@ -109,7 +109,8 @@ class WitnessedDiscovery(Discovery):
         super().__init__(witness.provide if self._platform is None else self._describe, timeout, stats)
         self._shortest_timeout = timeout
         self._lapses_at = -inf
-        self._names = ListedNames(timeout)
+        # unlike a provider, a name cannot be asked again while its look-up hangs
+        self._names = ListedNames(max(timeout, PATIENCE * wait), self.look_up)
         self._wait = wait
         self._interval = min(wait / LOOKUPS, inf if self._platform is None else LONGEST_PAUSE)
         self._details = NO_DETAILS
@@ -127,7 +128,7 @@ class WitnessedDiscovery(Discovery):
         self._me = me
         self._asking = asyncio.get_running_loop().create_task(self._keep_asking(on_list, has_joined))
 
-    async def addresses(self, me: Endpoint) -> list[Endpoint]:
+    async def addresses(self, me: Endpoint, reuse: Reuse | None = None) -> list[Endpoint]:
         await self._has_answered.wait()
         return self._listed
 

@@ -38,6 +38,10 @@ class Aliases:
         self._lifetime, self._stats = lifetime, stats
         self._aliases = BoundedDict[Endpoint, _Alias](REMEMBERED)
 
+    def find_responder(self, address: Endpoint) -> Endpoint:
+        """Return the endpoint under which this address has last answered, by default itself."""
+        return alias.responder if (alias := self._aliases.get(address)) else address
+
     def on_answer(self, address: Endpoint, answer: Message, now: float) -> bool:
         """Handle an answer from another address than the dialled one; return whether to dial again."""
         alias = self._aliases[address] = self._aliases.get(address) or _Alias(answer.sender)

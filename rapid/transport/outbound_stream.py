@@ -19,7 +19,7 @@ from rapid.system import SLOWEST_REFUSAL
 from rapid.transport.capacity import Openings
 from rapid.transport.grpc_options import channel_options
 from rapid.transport.handshake import REFUSED, is_tls_mismatch
-from rapid.transport.resolver import Resolver, explained, is_address
+from rapid.transport.resolver import LOOKUP_PATIENCE, Resolver, explain_delay, explained, is_address
 from rapid.transport.streams import ENDED, METHOD, SERVER_METADATA, Stream, StreamHost
 
 CONNECT_TIMEOUT = 5.0
@@ -150,7 +150,8 @@ class OutboundStream(Stream):
         timeout = max(CONNECT_TIMEOUT, settings.probe_interval)
         if self._failed_at is not None and (pause := self._failed_at + REOPEN - self._loop.time()) > 0:
             await asyncio.sleep(pause)
-        self._addresses = addresses = await resolve(self._host.resolver, self.endpoint.host, timeout)
+        addresses = await resolve(self._host.resolver, self.endpoint.host, LOOKUP_PATIENCE * timeout)
+        self._addresses = addresses
         longest = stretch(CONNECT_TIMEOUT_BUSY, settings)
         if self._failed_at is not None and await self._host.listens(addresses, self.endpoint.port):
             timeout = longest
@@ -247,7 +248,7 @@ async def resolve(resolver: Resolver, host: str, seconds: float) -> tuple[str, .
         async with asyncio.timeout(seconds):
             addresses = await resolver.addresses(host)
     except TimeoutError:
-        raise UnresolvedError(f"its name was not resolved within {seconds:g} s") from None
+        raise UnresolvedError(explain_delay(seconds)) from None
     except (OSError, UnicodeError) as error:
         if _out_of_descriptors(error):
             raise

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import lru_cache
 from ipaddress import ip_address
 from typing import Any
@@ -20,12 +20,20 @@ CACHED = 5.0
 """Seconds for which an answer is cached."""
 CACHE_LIMIT = 1024
 """The most names in the cache."""
+LOOKUP_PATIENCE = 3
+"""How long a connection waits for its name, in timeouts for connecting. The C library loses 5 s at each name
+server that is down, and a new attempt would wait for the same lookup."""
 THREADS = 32
 """The most names that a resolver looks up at the same time. A lookup may hang for half a minute, and cannot
 be cancelled."""
 
 LOOKUPS_DELAYED = "name_lookups_delayed"
 LOOKUPS = "name_lookups"
+ABOUT_NAME = "its name "
+"""The beginning of each reason for a failed lookup."""
+
+LookUp = Callable[[str, int], Awaitable[list[tuple[Any, ...]]]]
+"""A replacement for :func:`getaddrinfo`."""
 
 
 async def getaddrinfo(host: str, port: int) -> list[tuple[Any, ...]]:
@@ -40,10 +48,11 @@ class Resolver:
     """Resolves host names. It runs one lookup for each name at a time, and caches the answers for a moment.
 
     A lookup that hangs does not delay those of other names, unless ``THREADS`` of them hang. ``stats`` counts
-    the lookups.
+    the lookups. ``look_up`` replaces the system's resolver.
     """
 
     def __init__(self, stats: Counter[str]) -> None:
+        self.look_up: LookUp | None = None
         self._stats = stats
         self._threads = asyncio.Semaphore(THREADS)
         self._asking: dict[str, asyncio.Task[tuple[str, ...]]] = {}
@@ -84,7 +93,7 @@ class Resolver:
             self._stats[LOOKUPS_DELAYED] += 1
         async with self._threads:
             self._stats[LOOKUPS] += 1
-            found = await getaddrinfo(host, 0)
+            found = await (self.look_up or getaddrinfo)(host, 0)
         return tuple(dict.fromkeys(_address(sockaddr) for *_, sockaddr in found))
 
     def _asked(self, host: str, done: asyncio.Task[tuple[str, ...]]) -> None:
@@ -109,7 +118,12 @@ def is_address(host: str) -> bool:
 def explained(error: OSError | UnicodeError) -> str:
     """Explain to people why a name could not be resolved."""
     why = error.strerror if isinstance(error, OSError) else None
-    return f"its name does not resolve: {why or error}"
+    return f"{ABOUT_NAME}does not resolve: {why or error}"
+
+
+def explain_delay(seconds: float) -> str:
+    """Explain to people that a lookup takes too long."""
+    return f"{ABOUT_NAME}was not resolved within {round(seconds, 2):g} s"
 
 
 def target(addresses: Sequence[str], port: int) -> str:

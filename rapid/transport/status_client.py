@@ -14,7 +14,7 @@ from rapid.transport.grpc_options import call_channel_options
 from rapid.transport.handshake import is_tls_mismatch
 from rapid.transport.outbound_stream import await_greeting, explain, has_connected, resolve
 from rapid.transport.reachability import simplify
-from rapid.transport.resolver import is_address
+from rapid.transport.resolver import explain_delay, is_address
 from rapid.transport.status_service import STATUS_METHOD, WITH_MEMBERS
 from rapid.transport.streams import ENDED
 
@@ -56,10 +56,11 @@ async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, wi
 
     Raises :class:`NoStatus`. The transport needs its credentials, but need not listen.
     """
-    last = NoStatus(Failure.SILENT, f"no answer within {seconds:g} s")
+    last = NoStatus(Failure.SILENT, explain_delay(seconds))
     try:
         async with asyncio.timeout(seconds):
             addresses = await resolve(transport.resolver, peer.host, seconds)
+            last = NoStatus(Failure.SILENT, f"no answer within {seconds:g} s")
             explain_handshake = partial(transport.explain_handshake, addresses=addresses, port=peer.port)
             while True:
                 channel = transport.dial(peer, addresses, call_channel_options(2 * seconds))

@@ -154,7 +154,7 @@ class Transport:
         """Returns the factor by which overload prolongs the time to connect. The driver sets it."""
         self.spares: Spares = Spares(self, self.loop.time)
         self.busy_peers: BusyPeers = BusyPeers(self, self.loop.time)
-        self._aliases = Aliases(2 * settings.seed_probe_interval, stats)
+        self.aliases = Aliases(2 * settings.seed_probe_interval, stats)
         self._refusal = refusal
         self.capacity: Capacity = capacity()
         self._logged: set[str] = set()
@@ -414,7 +414,7 @@ class Transport:
         if self.spares.on_answer(stream, self._outbound.get(peer)):
             self._outbound[peer] = stream
         if answer.sender != peer and not stream.is_spent:
-            stream.is_spent = self._aliases.on_answer(peer, answer, self.loop.time())
+            stream.is_spent = self.aliases.on_answer(peer, answer, self.loop.time())
 
     def refused(self, header: Header) -> str | None:
         """Return a reason to skip a large message, or None. Skipped messages are counted and logged."""

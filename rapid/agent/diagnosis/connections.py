@@ -9,6 +9,7 @@ from rapid.agent.diagnosis.facts import Facts, Finding, format_span, list_addres
 from rapid.agent.inquiry import Answer, Report
 from rapid.agent.printable import natural
 from rapid.runtime.causes import list_some
+from rapid.transport.resolver import ABOUT_NAME
 from rapid.transport.status_client import RUNS, Failure
 
 STILL_REFUSED = 60.0
@@ -114,6 +115,8 @@ def find_silent_addresses(facts: Facts) -> Iterator[Finding]:
             remedy = _OTHER_TLS_REMEDY if is_odd_one else _FAILURE_REMEDIES[failure]
             if error.endswith(RUNS):
                 remedy = _BUSY_REMEDY
+            elif error.startswith(ABOUT_NAME):
+                remedy = "Check the name, and the name servers of this machine. Or raise --timeout."
             may_pass = (
                 bool(facts.reports) and failure is not Failure.TLS and all(a.is_member for a in answers)
             )

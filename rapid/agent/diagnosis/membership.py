@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 from rapid.agent.diagnosis.facts import YOUNG, Facts, Finding, format_span, list_addresses, name_some
-from rapid.agent.diagnosis.remedies import advise_command, advise_new_cluster, advise_restart
+from rapid.agent.diagnosis.remedies import advise_command, advise_lookup, advise_new_cluster, advise_restart
 from rapid.agent.inquiry import Report
 from rapid.agent.printable import natural
 from rapid.runtime.causes import NAMED, REMOVAL_REASONS, list_some
@@ -190,6 +190,7 @@ def find_outsiders(facts: Facts) -> Iterator[Finding]:
             remedy = "Repair its links or its health. It then rejoins by itself; a restart ends the wait."
         elif reports[0]["witness"] and ("witness" in reason or REMOVAL_REASONS["starved"] in reason):
             remedy = "Check that it can ask the platform, and that the platform lists it."
+        remedy = advise_lookup(reason) + remedy
         text = f"Outside the view, and {state}: {name_some(reports)}. The reason: {reason}."
         is_lasting = any(it["evictions"] or (it["uptime"] > YOUNG and state != "closed") for it in reports)
         addresses = list_addresses(reports)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from rapid.agent.address import is_loopback
 from rapid.agent.diagnosis.facts import name_some
 from rapid.agent.inquiry import Report
+from rapid.runtime.seeds import is_lookup_error
 
 _URL = r"http://\[?(?P<host>[\w.:%-]+?)\]?:\d+/"
 _WORD = r"[\w.:%/\[\]-]+"
@@ -53,3 +54,9 @@ def advise_restart(members: Sequence[Report], seed: str) -> str:
     else:
         steps = f"stop all of {name_some(members)}{', delete their state files,' * has_files} and start them"
     return f"{steps} again with {seed} as the only seed"
+
+
+def advise_lookup(reason: str) -> str:
+    """Return the first sentence of a remedy if a member cannot look its seeds up, and otherwise nothing."""
+    fails = any(map(is_lookup_error, reason.split("; ")))
+    return "A look-up of its seeds fails, so first check its name servers or its seed provider. " * fails

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from rapid.agent.diagnosis.facts import YOUNG, Facts, Finding, format_span, list_addresses, name_some
-from rapid.agent.diagnosis.remedies import advise_new_cluster
+from rapid.agent.diagnosis.remedies import advise_lookup, advise_new_cluster
 from rapid.agent.inquiry import Report
 from rapid.protocol.join.obstacles import GATHERS
 from rapid.runtime.causes import list_some
@@ -48,6 +48,7 @@ def find_unready(facts: Facts) -> Iterator[Finding]:
                 )
             if GATHERS in reason:
                 remedy = f"Start those seeds. If they stay down, {advise_new_cluster(facts.reports)}."
+            remedy = advise_lookup(reason) + remedy
             may_pass = bool(report["outranked_by"] or report["witness"])  # its rival, or its pod, is ending
             yield Finding("work_blocked", True, f"{me}: {reason}.", remedy, (), [me] * may_pass)
 

@@ -33,6 +33,7 @@ from rapid.transport.calls.frames import (
 from rapid.transport.calls.service import Budget, Service
 from rapid.transport.grpc_options import call_channel_options
 from rapid.transport.outbound_stream import CONNECT_TIMEOUT, await_greeting, explain, resolve
+from rapid.transport.resolver import LOOKUP_PATIENCE
 from rapid.transport.streams import CALLS_METHOD, ENDED
 
 if TYPE_CHECKING:
@@ -249,7 +250,7 @@ class RemoteLink(Link):
         """
         transport = self.transport
         timeout = max(CONNECT_TIMEOUT, transport.settings.probe_interval)
-        addresses = await resolve(transport.resolver, self._peer.host, timeout)
+        addresses = await resolve(transport.resolver, self._peer.host, LOOKUP_PATIENCE * timeout)
         self._channel = transport.dial(self._peer, addresses, call_channel_options(timeout))
         metadata = ((SENDER, str(transport.me).encode()), (NODE_ID, bytes(self.node_id)), EXTENDED)
         addressee = ADDRESSEE, str(self._peer).encode()
