@@ -56,7 +56,7 @@ class Leasing:
             if now < (resumes := self._context.embargo.until + RETRY_AFTER * own.duration):
                 own.due = resumes
             elif self._may_lease(now):
-                keepers, request = own.ask(now)
+                keepers, request = own.ask(now, has_voted=self._epoch.votes and not self._epoch.grants_leases)
                 self._send_all([(one, request) for one in keepers], now)
             else:
                 own.postpone(now)

@@ -10,6 +10,7 @@ from random import Random
 
 from rapid.consensus.quorum import classic_quorum
 from rapid.detection.backoff import backoff
+from rapid.overlay.bounded import BoundedDict
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import LEVEL_0_2, LEVEL_0_5, ClusterId, Endpoint, NodeId
@@ -29,7 +30,7 @@ FORGET = 0.9
 """The factor by which the remembered slowest answer decays with each new one."""
 LONGER_WAY = 1.01
 """The factor by which the remembered fastest answer grows with each new one."""
-REST_PER_DELAY = 10
+REST_PER_DELAY = 3
 """The least time between two renewals, as a multiple of the time that requests keep waiting in a queue.
 Otherwise a slow keeper would never empty it."""
 SHORTEST_REST, LONGEST_REST = 0.12, 0.6
@@ -40,9 +41,9 @@ RETRY_AFTER = 0.035
 off up to a whole lease, because each further keeper adds load to voters that are already slow."""
 RETRY_SPREAD = 0.1
 """The further fraction that ``MANY`` members or more wait, and fewer in proportion."""
-RETRIED = 3
-"""The voters that a retry asks while the lease lasts, since each dead one would cost another wait. In a
-large cluster they are fewer, so that all members together send no more than ``MANY`` requests."""
+RETRIED = 5
+"""The voters that a retry asks while the lease lasts, since each dead one would cost another wait. A new
+keeper has to connect to every member, so among hundreds the last call comes too late."""
 LAST_CALL = 0.3
 """With this fraction of a lease left, a member asks so many keepers at once that one must be alive."""
 MOST_KEEPERS = 16
@@ -97,8 +98,8 @@ class OwnLease:
         """The slowest recent answer in seconds, decaying by ``FORGET``."""
         self._took, self._answered_at = 0.0, -inf
         """The seconds that the last answer took, and when it came."""
-        self._fastest = inf
-        """The fastest recent answer in seconds, which has waited in no queue."""
+        self._fastest = BoundedDict[Endpoint, float](MOST_KEEPERS)
+        """The seconds that each keeper needs without a queue: for the way there and back, and for a round."""
         self._rest = 0.0
         """The least seconds between two renewals that the keeper's queue asks for, decaying by ``FORGET``."""
         self._numbers: int | None = None
@@ -161,11 +162,12 @@ class OwnLease:
 
     # -- requests
 
-    def ask(self, now: float) -> tuple[Sequence[Endpoint], LeaseRequest]:
+    def ask(self, now: float, *, has_voted: bool = False) -> tuple[Sequence[Endpoint], LeaseRequest]:
         """Return the keepers to ask and the next request.
 
         All members begin with the first voter, so that the voters are asked once for all. Each further
-        attempt asks the next keeper, and several voters while there is a lease to save.
+        attempt asks the next keeper, and several voters while there is a lease to save. A member that
+        ``has_voted`` for a change expects no answer, and leaves the voters their time for the decision.
         """
         mine, attempt = self._configuration, self._unanswered
         assert mine is not None, "only a member asks for a lease"
@@ -178,7 +180,8 @@ class OwnLease:
             asked = [mine.first_voter]
         if self._stand_in is not None and self._stand_in in mine and not attempt:
             asked.append(self._stand_in)
-        if now < self.until and (attempt or now >= self._last_call) and not self._is_congested:
+        is_urgent = (attempt and not has_voted) or now >= self._last_call
+        if now < self.until and is_urgent and not self._is_congested:
             asked += self._list_further_voters(mine, now)
         request = LeaseRequest(self._me, mine.cluster_id, mine.version, self.number(now), self.duration)
         return list(dict.fromkeys(asked)), request
@@ -186,7 +189,7 @@ class OwnLease:
     def _list_further_voters(self, mine: Configuration, now: float) -> Sequence[Endpoint]:
         """Return the voters to ask at once. One more than a minority is enough, since one of them lives."""
         enough = mine.voter_count - classic_quorum(mine.voter_count) + 1
-        most = 1 + min(RETRIED, MANY // mine.size)
+        most = 1 + RETRIED
         if now >= self._last_call:
             self._made_last_call, most = True, MOST_KEEPERS
         return [one for one in self._order_keepers(mine) if mine.votes(one)][1 : min(enough, most)]
@@ -280,15 +283,18 @@ class OwnLease:
                 self._stand_in = lease.sender
             self.until = max(self.until, until)
             self._unanswered, self._made_last_call = 0, False
-            self._schedule_renewal(mine, sent, until, now)
+            self._schedule_renewal(mine, lease, until, now)
         return True
 
-    def _schedule_renewal(self, mine: Configuration, sent: float, until: float, now: float) -> None:
+    def _schedule_renewal(self, mine: Configuration, lease: Lease, until: float, now: float) -> None:
         """Renew earlier after a slow answer, but less often while requests wait in a queue."""
-        took, duration = now - sent, self.duration
-        self._fastest = min(took, self._fastest * LONGER_WAY)
+        sent, duration = self._sent[lease.number], self.duration
+        took = now - sent
+        # the part of the keeper's round that came before the request took at most the age of the grants
+        fastest = min(took + lease.age, self._fastest.get(lease.sender, inf) * LONGER_WAY)
+        self._fastest[lease.sender] = fastest
         # a pause makes one answer slow, or several that come together
-        queued = min(took, self._took, now - self._answered_at) - self._fastest
+        queued = min(took, self._took, now - self._answered_at) - fastest
         if mine.size <= FEW:  # so few requests make no queue: a member is slow, and resting would not help
             queued = 0.0
         self._rest = min(max(REST_PER_DELAY * queued, FORGET * self._rest), LONGEST_REST * duration)

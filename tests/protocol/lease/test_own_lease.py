@@ -163,14 +163,14 @@ def pauses_after(answers, view=LARGER):
 
 
 def test_renewals_slow_down_while_requests_wait_in_a_queue() -> None:
-    pauses = pauses_after([0.0, 0.09, 0.09, 0.3, 0.3, *[0.0] * 10])
+    pauses = pauses_after([0.0, 0.3, 0.3, 0.5, 0.5, *[0.0] * 10])
     assert pauses[2:5] == pytest.approx([0.9, 0.9, LONGEST_REST * T])
     assert max(pauses[1], pauses[-1]) < 0.25 * T
 
 
 def test_among_few_members_slow_answers_are_no_queue() -> None:
     """They come from busy members. A later request would not be answered before the lease ends."""
-    assert max(pauses_after([0.0, 0.09, 0.09, 0.3, 0.3], VIEW)) < 0.25 * T
+    assert max(pauses_after([0.0, 0.3, 0.3, 0.3], VIEW)) < 0.25 * T
 
 
 def test_answers_that_have_waited_together_for_a_paused_keeper_are_no_queue() -> None:
@@ -184,6 +184,14 @@ def test_answers_that_have_waited_together_for_a_paused_keeper_are_no_queue() ->
 
 def test_a_long_way_is_no_queue() -> None:
     assert max(pauses_after([0.1] * 10)) < 0.25 * T
+
+
+def test_the_round_of_a_keeper_with_distant_voters_is_no_queue() -> None:
+    own, now = using(view=LARGER), 10.0
+    for takes, age in (0.01, 0.3), (0.31, 0.0), (0.31, 0.0), (0.31, 0.0):
+        answer(own, own.ask(now)[1], now + takes, age=age)
+        assert own.due - now < 0.25 * T
+        now = own.due
 
 
 def test_only_answers_to_the_last_requests_count() -> None:
@@ -311,13 +319,17 @@ def test_when_a_keeper_that_has_helped_fails_too_the_next_one_is_asked() -> None
     assert own.ask(10.5)[0][0] == KEEPERS[3]
 
 
-@pytest.mark.parametrize(("size", "asked"), [(3, 1), (5, 2), (7, 3), (33, 3), (50, 2), (100, 1), (500, 1)])
-def test_a_retry_asks_several_keepers_unless_the_cluster_is_large(size, asked) -> None:
+@pytest.mark.parametrize(
+    ("size", "has_voted", "asked"),
+    [(3, False, 1), (7, False, 3), (33, False, 5), (500, False, 5), (33, True, 1)],
+)
+def test_a_retry_asks_several_keepers_unless_a_vote_explains_the_silence(size, has_voted, asked) -> None:
     own = using()
     own.begin(Configuration.of(CLUSTER, 7, map(named, range(size)), 3), Cut.of(), 10.0)
     answer(own, own.ask(10.0)[1], 10.0)
     own.ask(own.due)
-    assert own.ask(own.due)[0] == [named(number).endpoint for number in range(1, asked + 1)]
+    keepers, _ = own.ask(own.due, has_voted=has_voted)
+    assert keepers == [named(number).endpoint for number in range(1, asked + 1)]
 
 
 @pytest.mark.parametrize("has_stopped", [None, False, True])
