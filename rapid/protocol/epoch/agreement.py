@@ -38,12 +38,7 @@ HOLD_UP = 0.02
 CLASSIC_HOLD_UP = 0.2
 """The same for the first classic round, whose coordinator may fail: two of a lease's ten round trips."""
 DIRECT_LIMIT = 64
-"""The most voters to which even a busy coordinator sends its round directly. Each may need a connection."""
-
-
-def hold_up(lease: float, voters: int) -> float:
-    """Return the seconds that a fast round gets beyond ``full_mesh_limit``, where votes take several hops."""
-    return HOLD_UP * lease * max(2, voters.bit_length() - 3)
+"""The most voters to which a coordinator sends its round directly. More connections would delay it."""
 
 
 class Agreement:
@@ -108,11 +103,18 @@ class Agreement:
         return [voter for index, voter in enumerate(voters) if index != self.instance.me]
 
     def propose(self, cut: Cut, now: float) -> None:
-        """Propose this cut, and vote for it in the fast round."""
+        """Propose this cut, and vote for it in the fast round.
+
+        Many voters abstain if too few are left for that round. Their votes would only hold up leases during
+        the first half of the classic round.
+        """
         self.proposal = cut
         self._removed_voters = self._configuration.count_voters(removal.endpoint for removal in cut.removed)
         self._store_proposal(cut, None, now)
-        self.instance.propose(cut.digest)
+        if self._are_few or self._configuration.voters_failed(cut.removed) <= tolerance(self.instance.n):
+            self.instance.propose(cut.digest)
+        else:
+            self.instance.preferred = cut.digest
         self._schedule_round(now)
         self._broadcast_pending(now)
 
@@ -226,9 +228,8 @@ class Agreement:
             if statement.rank == FAST or self._keep_rank(statement.rank):
                 self._gossip.append(statement, None, now)
         if pending and self._lease.is_needed(now):
-            if self._are_few:
-                self._gossip.flush(now)
-            elif self.instance.n <= DIRECT_LIMIT or not self._delays.lag(now):
+            self._gossip.flush(now)
+            if not self._are_few and self.instance.n <= DIRECT_LIMIT:
                 self._send_directly([one for one in pending if one.rank > FAST])
         self._hurry_round(now)
         self.skip_lost_fast_round(now)
@@ -278,23 +279,23 @@ class Agreement:
     def _hurry_round(self, now: float) -> None:
         """Start the first two classic rounds soon while leases are used: no voter grants one after its vote.
 
-        A round may be waiting for a voter whose failure nobody has noticed. So only those that have voted in
-        the fast round take turns.
+        A round may be waiting for a voter whose failure nobody has noticed. So only those that have voted
+        take turns.
         """
         instance, lease, rank = self.instance, self._lease, self.instance.promised
         self._hurry_at = inf
         if instance.voted[0] == NO_RANK or rank.round > FAST.round + 1 or not lease.is_needed(now):
             return
         assert instance.me is not None, "it has voted"
-        if self._waits_since[0] != rank:
-            self._waits_since = rank, now
         if self._gossip.divert is not None:
             return  # the tree passes votes to the root alone, so the other voters cannot tell who has voted
-        voted = reduce(or_, instance.votes.get(FAST, {}).values(), 0)
+        if self._waits_since[0] != rank:
+            self._waits_since = rank, now
+        voted = reduce(or_, (voters for votes in instance.votes.values() for voters in votes.values()), 0)
         earlier = (voted & ((1 << instance.me) - 1)).bit_count()
         turn = HOLD_UP * lease.duration
-        if not self._are_few:
-            turn = hold_up(lease.duration, instance.n) + self._delays.gossip_pause(now)
+        if not self._are_few:  # votes take several hops
+            turn = turn * max(2, instance.n.bit_length() - 3) + self._delays.gossip_pause(now)
         first = (
             turn if rank == FAST else turn + CLASSIC_HOLD_UP * lease.duration + self._delays.gossip_pause(now)
         )

@@ -15,7 +15,6 @@ from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut
 from rapid.overlay.member import Endpoint
 from rapid.protocol.context import Context
-from rapid.protocol.epoch.agreement import hold_up
 from rapid.protocol.epoch.gossip import DIVERSION_TIMEOUT, GATHERING, Gossip, GossipEntry
 from rapid.protocol.epoch.inquiry import Inquiry
 from rapid.protocol.messages import GossipBatch
@@ -25,6 +24,8 @@ PROPOSAL_FANOUT = 3
 """The number of subjects to which a member passes a proposal. It only has to reach a fast quorum."""
 FEW_VOTES = 100
 """The votes of less than one in so many voters take no detour. The fast round can spare a quarter."""
+STALL = 0.125
+"""The fraction of a lease for which the votes may stall while leases are used: none is granted meanwhile."""
 UNTOLD = 0.001
 """The accepted chance that a cut removes all who would tell some member of it. A probe then tells it."""
 
@@ -40,9 +41,9 @@ class Convergecast:
     failed or the change takes long. The root asks for the reports that it lacks (:class:`Inquiry`), and gets
     them directly.
 
-    Only the root can tell whether the change still advances, so only the root and its observers time out. The
-    observers wait for as long as the root tells them that it waits too. The gossip then floods all entries,
-    and ``flooded`` is called. A second proposal, a classic round, a write, a check of the quorum or a peer's
+    Only the root can tell whether the change still advances, so only the root and its *watchers* time out.
+    They wait for as long as the root tells them that it waits too. The gossip then floods all entries, and
+    ``flooded`` is called. A second proposal, a classic round, a write, a check of the quorum or a peer's
     flood has that effect at once.
     """
 
@@ -78,12 +79,12 @@ class Convergecast:
         self._send_at = inf
         self._began = self._advanced = self._ends_at = inf
         """When this phase began, when it was last known to advance, and when to review the timeout."""
-        self._holds_up_lease = False
         self._repair_at = inf
         self._detours = 0
         self._carriers: set[Endpoint] = set()
         """The subjects that were sent entries for the root."""
-        self._timeout = DIVERSION_TIMEOUT * context.settings.fast_round_timeout
+        self._timeout = self._stall = DIVERSION_TIMEOUT * context.settings.fast_round_timeout
+        """The usual timeout, and how long the present phase may go without progress."""
         self._proposal: tuple[Cut, Endpoint | None] | None = None
         """The first proposal and its source, until it is passed on."""
         self._proposed: set[Endpoint] | None = None
@@ -128,7 +129,8 @@ class Convergecast:
         size = self._configuration.size
         is_enough = size * (len(cut.removed) / size) ** PROPOSAL_FANOUT < UNTOLD
         is_intact = self.is_active and len(self.informed) == PROPOSAL_FANOUT
-        return sorted(self.informed) if is_enough and is_intact else []
+        watchers = () if self.follows or self._stall == self._timeout else self._list_watchers(self._root)
+        return sorted(self.informed.union(watchers)) if is_enough and is_intact else []
 
     def on_batch(self, batch: GossipBatch, now: float) -> None:
         """Handle a peer's batch before its entries."""
@@ -169,7 +171,8 @@ class Convergecast:
             self._send_at, self._last = inf, now
             self._send_up(root, [root] if self._asker == root else healthy)
         if now >= self._repair_at and root == me:
-            self._reassure(reported, now)
+            self._gossip.send_empty(self._list_watchers(root))  # it is still waiting
+            self._repair_at = now + self._silence / 2
         elif now >= self._repair_at:
             self._send_detour(healthy, now)
         if now >= self._inquiry.due:
@@ -197,7 +200,8 @@ class Convergecast:
         self._proposed.update(member.endpoint for member in (*cut.joined, *cut.updated))
         self._sent = sum(map(self._is_needed, self._entries[: self._sent]))
         self._entries = list(filter(self._is_needed, self._entries))
-        self._holds_up_lease = self._context.lease.is_needed(now)  # none is granted until the decision
+        if self._context.lease.is_needed(now):
+            self._stall = min(self._timeout, STALL * self._context.lease.duration)
         self._begin_phase(now)
         self.due = now
 
@@ -222,7 +226,8 @@ class Convergecast:
         """Start the timeout of the alerts, or that of the votes."""
         self._began = self._advanced = now
         self._ends_at, self._detours = self._deadline(now), 0
-        self._repair_at = now + self._timeout / 2 * (self._delays.patience(now) if self.follows else 1)
+        wait = self._timeout * self._delays.patience(now) if self.follows else self._silence
+        self._repair_at = now + wait / 2
 
     @property
     def _next_timer(self) -> float:
@@ -234,36 +239,42 @@ class Convergecast:
 
     def _deadline(self, now: float) -> float:
         """Return when to flood. That multiplies the load, so a busy member waits much longer."""
-        since, timeout = self._advanced, self._timeout
-        if self._holds_up_lease:
-            allowed = hold_up(self._context.lease.duration, self._configuration.voter_count)
-            since, timeout = self._began, min(timeout, allowed)
-        return min(since + timeout * self._delays.patience(now), self._latest) + self._delays.gossip_pause(
-            now
-        )
+        me = self._context.me
+        is_near = self._root in (me, *self._configuration.subjects(me))
+        stalled_at = self._advanced + (self._stall if is_near else self._silence) * self._delays.patience(now)
+        return min(stalled_at, self._latest) + self._delays.gossip_pause(now)
+
+    @property
+    def _silence(self) -> float:
+        """How long a member that stands in for a failed observer waits for a message from the root."""
+        return min(self._stall, self._timeout / 2)
 
     @property
     def _latest(self) -> float:
-        """When any member floods, since the root and all its observers may be out of reach."""
+        """When any member floods, since the root and all its watchers may be out of reach."""
         return self._began + MAX_PATIENCE * self._timeout
 
     def _time_out(self, root: Endpoint, now: float) -> bool:
         """Flood if that is up to this member, and return whether it is."""
-        me = self._context.me
-        if self._holds_up_lease:
-            self._flood("lease", now)
-        elif root == me and self._proposed is None:
-            self._flood("missing_reports", now)
-        elif root == me:
-            self._flood("missing_votes", now)
-        elif self._may_give_up(root, now):
-            self._flood("silent_root", now)
-        else:
+        is_root = root == self._context.me
+        if not (is_root or self._may_give_up(root, now)):
             self._ends_at = now + self._timeout / 2  # another voter may become the root
+        elif self._stall < self._timeout:
+            self._flood("lease", now)
+        elif is_root:
+            self._flood("missing_reports" if self._proposed is None else "missing_votes", now)
+        else:
+            self._flood("silent_root", now)
         return not self.is_active
 
     def _may_give_up(self, root: Endpoint, now: float) -> bool:
-        return root in self._configuration.subjects(self._context.me) or now >= self._latest
+        return self._context.me in self._list_watchers(root) or now >= self._latest
+
+    def _list_watchers(self, root: Endpoint) -> list[Endpoint]:
+        """Return the root's observers. One that is reported is replaced by its own observers."""
+        observers, reported = self._configuration.observers, set(self._detector.reported)
+        found = (other for one in observers(root) for other in (observers(one) if one in reported else [one]))
+        return [one for one in dict.fromkeys(found) if one != root and one not in reported]
 
     def _flood(self, reason: str, now: float) -> None:
         """Have the gossip flood all entries from now on. Idempotent."""
@@ -290,12 +301,6 @@ class Convergecast:
             self._carry(self._entries, others[self._detours % len(others)])
             self._detours += 1
         self._repair_at = now + self._timeout / 2 * max(self._detours, self._delays.patience(now))
-
-    def _reassure(self, reported: Collection[Endpoint], now: float) -> None:
-        """Tell the root's observers that it is still waiting."""
-        observers = dict.fromkeys(self._configuration.observers(self._context.me))
-        self._gossip.send_empty([observer for observer in observers if observer not in reported])
-        self._repair_at = now + self._timeout / 2
 
     def _ask_observers(self) -> None:
         for observer, alerts in self._inquiry.list_requests().items():

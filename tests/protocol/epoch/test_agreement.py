@@ -27,7 +27,6 @@ from rapid.protocol.epoch.agreement import (
     ROUNDS_AHEAD,
     STAGGERED_COORDINATORS,
     Agreement,
-    hold_up,
 )
 from rapid.protocol.epoch.gossip import Gossip
 from rapid.protocol.messages import GossipBatch
@@ -533,9 +532,11 @@ def leasing(size: int, place: int, lag: float = 0.0) -> Voter:
     return voter
 
 
-@pytest.mark.parametrize(("voters", "hops"), [(9, 2), (31, 2), (32, 3), (64, 4)])
+@pytest.mark.parametrize(("voters", "hops"), [(22, 2), (31, 2), (32, 3), (64, 4)])
 def test_a_fast_round_gets_more_time_among_more_voters(voters: int, hops: int) -> None:
-    assert hold_up(4.0, voters) == pytest.approx(hops * HOLD_UP * 4.0)
+    voter = leasing(voters, 0)
+    voter.agreement.propose(JOIN, 7.0)
+    assert voter.agreement.due == pytest.approx(7.0 + hops * HOLD_UP * T)
 
 
 @pytest.mark.parametrize(("size", "lag"), [(FEW, 0.0), (FEW + 1, 0.0), (FEW + 1, 0.01)])
@@ -544,7 +545,7 @@ def test_those_that_have_voted_take_turns_to_end_a_fast_round(size, lag, voted, 
     voter = leasing(size, 3, lag)
     voter.agreement.propose(JOIN, 7.0)
     voter.hears(7.01, votes=(Vote(FAST, JOIN.digest, bits(3, *voted)),))
-    turn = HOLD_UP * T if size == FEW else hold_up(T, size) + voter.context.delays.gossip_pause(7.0)
+    turn = HOLD_UP * T if size == FEW else 2 * HOLD_UP * T + voter.context.delays.gossip_pause(7.0)
     assert voter.agreement.due == pytest.approx(7.0 + turns * turn)
 
 
@@ -565,18 +566,33 @@ def test_a_voter_that_still_grants_leases_hurries_no_round() -> None:
     assert voter.agreement.due >= 7.0 + TIMEOUT
 
 
-def test_a_busy_voter_among_few_sends_its_vote_at_once() -> None:
-    voter = leasing(FEW, 3, lag=1.0)
+@pytest.mark.parametrize("size", [FEW, 100])
+def test_a_busy_voter_sends_its_vote_at_once(size) -> None:
+    voter = leasing(size, 3, lag=1.0)
     voter.agreement.propose(JOIN, 7.0)
     assert voter.gossip.due == 7.0
 
 
 @pytest.mark.parametrize(
-    ("size", "lag", "is_direct"),
-    [(DIRECT_LIMIT, 0.1, True), (DIRECT_LIMIT + 1, 0.0, True), (DIRECT_LIMIT + 1, 0.1, False)],
+    ("size", "failed", "left", "votes"),
+    [(FEW, 6, False, True), (25, 6, False, True), (25, 7, False, False), (25, 7, True, True)],
 )
-def test_a_coordinator_among_many_sends_its_round_to_each_voter(size, lag, is_direct) -> None:
-    voter = leasing(size, 3, lag)
+def test_many_voters_abstain_from_a_fast_round_that_too_few_are_left_for(size, failed, left, votes) -> None:
+    voter = leasing(size, 0)
+    gone = [voter.view.member(one) for one in voter.others[:failed]]
+    cut = Cut.of([Removal(one.endpoint, one.node_id, left) for one in gone])
+    voter.hears(7.0, proposals=(JOIN, OTHER))
+    voter.agreement.propose(cut, 7.0)
+    instance = voter.agreement.instance
+    assert (instance.voted == (FAST, cut.digest)) is votes
+    voter.agreement.wake(due := voter.agreement.due)
+    voter.hears(due, promises=(Promise(instance.promised, NO_RANK, None, (1 << size) - 2),))
+    assert instance.voted == (Rank(2, 0), cut.digest)
+
+
+@pytest.mark.parametrize(("size", "is_direct"), [(DIRECT_LIMIT, True), (DIRECT_LIMIT + 1, False)])
+def test_a_coordinator_among_many_sends_its_round_to_each_voter(size, is_direct) -> None:
+    voter = leasing(size, 3)
     voter.agreement.propose(JOIN, 7.0)
     assert (voter.sent, voter.agreement.led) == ([], [])
     voter.agreement.wake(voter.agreement.due)

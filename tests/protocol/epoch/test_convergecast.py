@@ -13,8 +13,7 @@ from rapid.detection.alert import Alert, Status
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.cut import Cut, Removal
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
-from rapid.protocol.epoch.agreement import hold_up
-from rapid.protocol.epoch.convergecast import find_parent, find_root
+from rapid.protocol.epoch.convergecast import STALL, find_parent, find_root
 from rapid.protocol.epoch.epoch import Epoch
 from rapid.protocol.messages import Decided, GossipBatch
 from rapid.protocol.outputs import Send
@@ -94,6 +93,15 @@ def test_the_tree_goes_around_a_crashed_root_and_crashed_parents(observers):
 
     world, _ = messages_of_a_crash(50, failed)
     assert world.stats()["gossip_floods"] == 0
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_a_root_that_dies_with_all_its_observers_is_soon_removed(seed):
+    world = stable_cluster(40, seed)
+    world.run(3.0)
+    root = world.newest.voters[0]
+    world.crash(list({root, *world.newest.observers(root)}))
+    assert world.expect_agreement(30.0) < 3.0
 
 
 def test_a_member_leaves_although_the_root_is_silent():
@@ -322,10 +330,39 @@ def test_the_first_coordinator_leaves_time_for_the_flood_before_a_classic_round(
     assert 0 <= prepared - flooded - settings.fast_round_timeout <= settings.coordinator_stagger
 
 
-def test_while_leases_wait_for_the_decision_missing_votes_are_flooded_soon():
-    member = Proband()
+def lease_and_propose(endpoint):
+    member = Proband(endpoint)
     member.context.lease.use(True, 0.0)
     member.receive(1.0, proposals=(removal(member.others[0]),))
+    return member
+
+
+@pytest.mark.parametrize("endpoint", [ROOT, DEPUTY], ids=["root", "its observer"])
+def test_while_leases_wait_for_the_decision_stalled_votes_are_flooded_soon(endpoint):
+    member = lease_and_propose(endpoint)
     flooded = next(at for at, _, batch in member.run(2.0) if not batch.collected)
-    assert flooded == pytest.approx(1.0 + hold_up(Settings.lan().lease, VIEW.voter_count))
+    assert flooded == pytest.approx(1.0 + STALL * Settings.lan().lease)
     assert member.context.stats["flood_causes:lease"] == 1
+
+
+def test_while_leases_wait_a_root_that_gets_votes_keeps_its_observers_from_flooding():
+    root, deputy = lease_and_propose(ROOT), lease_and_propose(DEPUTY)
+    for step in range(1, 9):
+        now = 1.0 + step / 10
+        for at, to, batch in root.run(now):
+            if to == DEPUTY:
+                deputy.run(at)
+                deputy.epoch.receive(batch, at)
+        root.receive(now, votes=(Vote(FAST, removal(root.others[0]).digest, 1 << step),))
+    deputy.run(now)
+    assert root.epoch.collecting
+    assert deputy.epoch.collecting
+
+
+@pytest.mark.parametrize("leases", [False, True])
+def test_the_root_tells_its_observers_of_a_decision_that_they_would_not_wait_for(leases):
+    root = Proband(ROOT)
+    root.context.lease.use(leases, 0.0)
+    root.receive(1.0, proposals=(cut := removal(root.others[0]),))
+    root.run(1.01)
+    assert ({*VIEW.observers(ROOT)} <= {*root.epoch.list_audience(cut)}) is leases

@@ -78,6 +78,19 @@ def test_an_observer_of_the_root_waits_while_the_root_does():
     assert member.context.stats["flood_causes:silent_root"] == 1
 
 
+@pytest.mark.parametrize("is_told", [False, True])
+def test_the_observers_of_a_reported_observer_watch_the_root_in_its_place(is_told):
+    stand_in = next(one for one in VIEW.observers(DEPUTY) if ROOT not in (one, *VIEW.subjects(one)))
+    root, member = Proband(ROOT), Proband(stand_in)
+    for one in root, member:
+        one.receive(1.0, alerts=(down(DEPUTY),))
+    told = [(at, batch) for at, to, batch in root.run(2.9) if to == stand_in]
+    for at, batch in told if is_told else ():
+        assert member.floods_at(at) is None
+        member.epoch.receive(batch, at)
+    assert member.floods_at(10.0) == (told[-1][0] + 1.0 if is_told else 2.0)
+
+
 def test_the_root_waits_while_votes_arrive_and_tells_its_observers():
     root = Proband(ROOT)
     root.receive(1.0, alerts=(leaving(root.others[0]),))
@@ -85,7 +98,7 @@ def test_the_root_waits_while_votes_arrive_and_tells_its_observers():
     root.receive(2.5, votes=(Vote(FAST, root.epoch.agreement.proposal.digest, 2),))
     sent += root.run(4.4)
     told = {(at, to) for at, to, batch in sent if batch.collected and not batch.alerts}
-    assert told == {(at, observer) for at in (2, 3, 4) for observer in VIEW.observers(ROOT)}
+    assert told == {(half / 2, observer) for half in range(3, 9) for observer in VIEW.observers(ROOT)}
     assert root.floods_at(5.0) == 4.5
     assert root.events == [Flooded("missing_votes", VIEW.version)]
 
@@ -106,7 +119,7 @@ def test_the_root_asks_the_observers_whose_reports_it_lacks_once(report, count, 
     observers = VIEW.observers(subject := root.others[0])
     root.receive(1.0, alerts=(alert := report(subject, (1 << count) - 1),))
     lacking = set(observers[count:]).difference(observers[:count]) if asks else ()
-    asked = [(at, to, batch.alerts) for at, to, batch in root.run(1.9)]
+    asked = [(at, to, batch.alerts) for at, to, batch in root.run(1.9) if batch.alerts]
     assert sorted(asked) == sorted((1.5, observer, (alert,)) for observer in lacking)
     assert root.context.stats["reports_requested"] == len(lacking)
     root.receive(1.9, alerts=(report(subject, 1 << 9),))
@@ -125,7 +138,7 @@ def test_a_busy_root_asks_only_when_the_queues_have_had_time_to_drain():
 def test_a_doubtful_report_does_not_keep_the_root_from_asking_about_others():
     root = Proband(ROOT)
     root.receive(1.0, alerts=(down(root.others[0]), credible := refused(root.others[1])))
-    assert {batch.alerts for _, _, batch in root.run(1.9)} == {(credible,)}
+    assert {batch.alerts for _, _, batch in root.run(1.9) if batch.alerts} == {(credible,)}
 
 
 def test_the_root_asks_nobody_once_it_has_proposed():
