@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable
+from contextlib import nullcontext
 from random import Random
 
 from rapid.protocol.node import Node
@@ -12,6 +13,7 @@ from rapid.simulation.errors import InvariantViolation
 from rapid.simulation.random_worlds.checks import EndNotifications, unsettled
 from rapid.simulation.random_worlds.exclusive_work import ExclusiveWork
 from rapid.simulation.random_worlds.outcome import Outcome
+from rapid.simulation.random_worlds.thresholds import lower_thresholds
 from rapid.simulation.world import World
 
 RECOVERY_TIMEOUT = 240.0
@@ -30,6 +32,8 @@ class RandomWorld(ABC):
     worlds."""
     shares: tuple[float, ...] = (0.0, 0.5, 1.0, 1.0)
     """The choices for the share of the processes that do exclusive work."""
+    shrinks = 0.0
+    """The share of these worlds that lower the protocol's thresholds. The manual's bounds then lapse."""
     world: World
 
     def __init__(self, seed: int, *, make_node: Callable[..., Node] = Node, canary: bool = False) -> None:
@@ -38,6 +42,7 @@ class RandomWorld(ABC):
         self.faults: Counter[str] = Counter()
         self.tcp = Random(f"{seed}/tcp").random() < 0.5
         """Whether lossy links lose the packets of a TCP connection, instead of messages."""
+        self.is_shrunk = Random(f"{seed}/shrunk").random() < self.shrinks
         self.prepare(make_node, canary)
         EndNotifications(self.world)
         rng = Random(f"{seed}/exclusive work")
@@ -58,8 +63,9 @@ class RandomWorld(ABC):
         problem, trace = None, list[str]()
         world = self.world
         try:
-            self.course()
-            self.settle_by(self.work.neglected)
+            with lower_thresholds(Random(f"{self.seed}/thresholds")) if self.is_shrunk else nullcontext():
+                self.course()
+                self.settle_by(self.work.neglected)
         except InvariantViolation as violation:
             problem, trace = str(violation), violation.trace
         stats = world.stats()

@@ -20,6 +20,7 @@ class Crowds(RandomWorld):
     """
 
     stream = "crowds"
+    shrinks = 0.5
     shares = (0.0, 0.0, 0.2)
 
     def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:

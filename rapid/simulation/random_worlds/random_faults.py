@@ -63,6 +63,7 @@ class RandomFaults(RandomWorld):
     """
 
     stream = "swarm"
+    shrinks = 0.5
 
     def prepare(self, make_node: Callable[..., Node], canary: bool) -> None:
         rng = self.rng
@@ -78,6 +79,8 @@ class RandomFaults(RandomWorld):
                 Settings.lan(view_history=1, fast_round_timeout=0.2, coordinator_stagger=0.02),
             )
         )
+        if self.is_shrunk:  # most large paths begin beyond this limit
+            settings = replace(settings, full_mesh_limit=min(settings.full_mesh_limit, 1 + self.seed % 7))
         # members are removed again and again when replies take longer than the probe timeout
         quick = settings.probe_timeout < 0.5
         latency = LAN if quick else rng.choice((LAN, LAN, Uniform(0.0, 0.2), LongTail(0.001, 0.05)))

@@ -1,0 +1,86 @@
+"""The sizes at which the protocol changes its behaviour. Lower ones give small worlds the large paths.
+
+They are constants, not settings, so a world replaces them in their modules while it runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from random import Random
+from types import ModuleType
+from typing import NamedTuple
+
+from rapid.detection import alert_rules, credibility, routine_changes, slow_start
+from rapid.overlay import configuration, cut, rings, steps
+from rapid.protocol.admission import bulk_join, cohort, crowd
+from rapid.protocol.epoch import (
+    agreement,
+    audience,
+    convergecast,
+    departures,
+    epoch,
+    inquiry,
+    quorum_check,
+    random_sync,
+)
+from rapid.protocol.join import replacement
+from rapid.protocol.lease import keeper, own_lease
+from rapid.protocol.recovery import search, witness
+
+
+class Threshold(NamedTuple):
+    name: str
+    modules: tuple[ModuleType, ...]
+    """The module that defines the constant, and those that import it."""
+    lowest: int
+    """A world draws a value from this one to twice as much."""
+
+
+THRESHOLDS = (
+    Threshold("FEW_VOTERS", (keeper,), 1),
+    Threshold("FEW_MEMBERS", (routine_changes,), 2),
+    Threshold("FEW", (own_lease,), 2),
+    Threshold("STAGGERED_COORDINATORS", (agreement,), 1),
+    Threshold("WARDS", (cohort,), 2),
+    Threshold("CROWD", (crowd,), 1),
+    Threshold("SAMPLE", (random_sync, quorum_check), 6),
+    Threshold("MOST_KEEPERS", (own_lease,), 3),
+    Threshold("ASKING", (replacement,), 4),
+    Threshold("FEW_STAYING", (departures,), 3),
+    Threshold("SCOUTS", (search,), 5),
+    Threshold("ASKED_FOR_CLEARANCE", (witness,), 3),
+    Threshold("FEW_VOTERS", (configuration,), 1),
+    Threshold("BULK_JOIN", (slow_start,), 1),
+    Threshold("MAX_SWEEPERS", (alert_rules, credibility, epoch), 5),
+    Threshold("WINDOW", (keeper,), 1),
+    Threshold("BLOCK", (rings,), 2),
+    Threshold("DIRECT_LIMIT", (agreement,), 3),
+    Threshold("NOTIFIED_BY_VOTERS", (audience,), 3),
+    Threshold("MANY", (own_lease,), 4),
+    Threshold("FEW_VOTES", (convergecast,), 2),
+    Threshold("AT_ONCE", (bulk_join,), 1),
+    Threshold("LIMIT", (inquiry,), 2),
+    Threshold("AT_ONCE", (steps, cut, rings, epoch), 2),
+    Threshold("SLOW_START", (slow_start,), 2),
+    Threshold("STEP", (steps,), 10),
+)
+"""In the order of their usual values. ``Settings.full_mesh_limit`` is one more."""
+
+
+@contextmanager
+def lower_thresholds(rng: Random) -> Iterator[None]:
+    """Lower about half of the thresholds, for the whole process, until the context ends."""
+    lowered = [(one, getattr(one.modules[0], one.name)) for one in THRESHOLDS if rng.random() < 0.5]
+    try:
+        for threshold, _ in lowered:
+            _replace(threshold, rng.randint(threshold.lowest, 2 * threshold.lowest))
+        yield
+    finally:
+        for threshold, usual in lowered:
+            _replace(threshold, usual)
+
+
+def _replace(threshold: Threshold, value: int) -> None:
+    for module in threshold.modules:
+        setattr(module, threshold.name, value)
