@@ -38,10 +38,11 @@ def protocol(seed, options):
 
 
 def members(seed, options):
-    """real members with shards, calls and schedules"""
+    """real members with shards, calls and schedules; every fiftieth world has 25 to 28"""
     from tests.worlds.run import run_seed
 
-    return _convert(run_seed(seed, with_timeline=options.timeline))
+    count = 25 + seed // 50 % 4 if seed % 50 == 49 else None
+    return _convert(run_seed(seed, with_timeline=options.timeline, members=count))
 
 
 def crossed(seed, options):
@@ -66,6 +67,13 @@ def leases(seed, options):
 
     owners = run_world(seed)
     return Result({"no healthy owner is interrupted": str(owners)} if owners else {})
+
+
+def large(seed, options):
+    """22 to 300 members in zones or regions, with mass failures and waves of joiners"""
+    from tests.worlds.large.run import run_seed
+
+    return run_seed(seed)
 
 
 def containers(seed, options):
@@ -100,7 +108,8 @@ def faulty(seed, options):
 
 
 KINDS = {
-    one.__name__: one for one in (protocol, members, crossed, locks, leases, containers, planned, faulty)
+    one.__name__: one
+    for one in (protocol, members, crossed, locks, leases, large, containers, planned, faulty)
 }
 
 

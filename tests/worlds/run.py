@@ -9,7 +9,7 @@ import time
 import traceback
 from collections import Counter
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
 
@@ -60,8 +60,11 @@ def silenced_log():
         logger.disabled = disabled
 
 
-def run_seed(seed, *, with_timeline=False, only=None):
+def run_seed(seed, *, with_timeline=False, only=None, members=None):
     began, plan = time.process_time(), draw_plan(Random(f"plan {seed}"))
+    if members is not None:
+        shards = replace(plan.works[0], shards=members)
+        plan = replace(plan, members=members, works=(shards, *plan.works[1:]))
     network = VirtualNetwork(
         rapid.Settings.lan(lease=plan.lease), seed=seed, eager=plan.eager, time_limit=600, shrink=False
     )

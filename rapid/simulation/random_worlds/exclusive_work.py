@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
 from math import inf
 from random import Random
 
@@ -30,6 +30,7 @@ MOMENT = 1e-6
 """Seconds that an application wakes late, because converting times between clocks may round them down."""
 
 
+@lru_cache(maxsize=4 * len(NAMES))  # every member asks the same
 def owner_of(name: str, configuration: Configuration) -> Endpoint:
     """Return the member that a configuration gives an item to: the one with the highest hash."""
     draws = (
