@@ -174,6 +174,8 @@ class Transport:
         self._tasks: set[asyncio.Task[None]] = set()
         self._sweep: asyncio.TimerHandle | None = None
         self.closed: bool = False
+        self.has_stopped: bool = False
+        """Whether the server has stopped, after :meth:`close`."""
 
     @property
     def me(self) -> Endpoint:
@@ -349,6 +351,7 @@ class Transport:
         self.resolver.close()
         if self._server is not None:
             await self._server.stop(0.05)
+            self.has_stopped = True
         while self._tasks:
             await asyncio.wait(self._tasks)
 
@@ -536,8 +539,18 @@ class _StreamHandler(grpc.RpcMethodHandler):  # type: ignore[misc]  # grpc is un
     request_streaming = response_streaming = True
     request_deserializer = response_serializer = unary_unary = unary_stream = stream_unary = None
 
-    def __init__(self, serve: Callable[[object, Any], Awaitable[None]]) -> None:
-        self.stream_stream = serve
+    def __init__(self, transport: Transport, serve: Callable[[object, Any], Awaitable[None]]) -> None:
+        self._transport, self._serve = transport, serve
+
+    async def stream_stream(self, requests: object, context: Any) -> None:
+        """Serve a stream. gRPC warns of a handler that outlasts its server, unless it ends as cancelled."""
+        try:
+            await self._serve(requests, context)
+        except Exception:
+            if not self._transport.has_stopped:
+                raise
+        if self._transport.has_stopped:
+            raise asyncio.CancelledError
 
 
 class _Service(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc is untyped
@@ -545,16 +558,16 @@ class _Service(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc is untyped
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
-        self._handler = _StreamHandler(self._exchange)
+        self._handler = _StreamHandler(transport, self._exchange)
 
     def service(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler | None:
         if details.method == METHOD:
             return self._handler
         if details.method == CALLS_METHOD:
             calls = self._transport.calls
-            return None if calls is None else _StreamHandler(self._exchange_calls)
+            return None if calls is None else _StreamHandler(self._transport, self._exchange_calls)
         if details.method == STATUS_METHOD:
-            return _StreamHandler(self._transport.status.serve)
+            return _StreamHandler(self._transport, self._transport.status.serve)
         if details.method != RUNS_METHOD:
             self._transport.stats["rejected:method"] += 1
         return None

@@ -13,6 +13,7 @@ import grpc
 import pytest
 
 from rapid.errors import BindError
+from rapid.log import flush
 from rapid.overlay.configuration import Configuration
 from rapid.overlay.member import ClusterId, Endpoint, Member, NodeId
 from rapid.proto import rapid_pb2 as pb
@@ -90,6 +91,30 @@ async def test_messages_arrive_and_replies_come_back_the_same_way() -> None:
         assert a.messages == [Restarted(b.me, NODE)] * 3
         assert b.stats["messages_received"] == 3
         assert not a.failures
+
+
+@pytest.mark.parametrize("reads", [False, True])
+@on_library_loop
+async def test_a_stream_that_outlasts_the_server_causes_no_warning(monkeypatch, caplog, reads) -> None:
+    handlers, stopped = [], asyncio.Event()
+
+    async def run_late(stream):
+        """As when the loop handles the end of the server before that of the stream."""
+        handlers.append(asyncio.current_task())
+        while not stopped.is_set():
+            with suppress(asyncio.CancelledError):
+                await stopped.wait()
+        if reads:
+            await stream._context.read()
+
+    monkeypatch.setattr(streams.InboundStream, "run", run_late)
+    async with peer() as a, peer() as b:
+        a.say(b.me)
+        await until(lambda: handlers)
+    stopped.set()
+    await asyncio.wait(handlers)
+    flush()
+    assert not [record.getMessage() for record in caplog.records if record.levelname != "DEBUG"]
 
 
 @pytest.mark.skipif(not DESCRIPTORS.exists(), reason="the descriptors of a process cannot be listed here")
