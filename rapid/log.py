@@ -146,6 +146,8 @@ def _is_enabled_in_structlog(level: int) -> bool:
     """Ask a filtering logger, which can answer from structlog 25.1 on. Others filter on the log's thread."""
     import structlog
 
+    if level == logging.DEBUG < LOGGER.level:  # structlog passes all levels by default
+        return False
     wrapper = structlog.get_config()["wrapper_class"]
     if not hasattr(wrapper, "is_enabled_for") or issubclass(wrapper, structlog.stdlib.BoundLogger):
         return True
@@ -162,7 +164,7 @@ def _emit_structured(level: int, event: str, fields: dict[str, Any]) -> None:
         logger = structlog.wrap_logger(None, wrapper_class=plain, logger_factory_args=("rapid",))
     else:
         logger = structlog.get_logger("rapid")
-    getattr(logger, METHODS[level])(event, **fields)
+    getattr(logger, METHODS[level])(event, **fields, logger=LOGGER.name)
 
 
 def _record(level: int, event: str, fields: dict[str, Any], caller: FrameType) -> logging.LogRecord:

@@ -20,6 +20,7 @@ from structlog.testing import capture_logs
 
 from rapid.log import DROPPED, LOGGER, Log
 from rapid.log_thread import LIMIT
+from rapid.overlay.member import NodeId
 
 
 @pytest.fixture
@@ -250,12 +251,38 @@ def test_events_are_logged_while_another_thread_imports_structlog(handled, monke
     assert [record.getMessage() for record in handled] == ["an event"]
 
 
+@pytest.mark.usefixtures("unconfigured")
+@pytest.mark.parametrize(
+    ("level", "events"), [(logging.NOTSET, "di"), (logging.DEBUG, "di"), (logging.WARNING, "i")]
+)
+def test_under_structlog_debug_events_obey_the_level_of_the_standard_logger(level, events) -> None:
+    log = Log()
+    logging.getLogger("rapid").setLevel(level)
+    with capture_logs() as logs:
+        log.debug("d")
+        log.info("i")
+        log.flush()
+    assert [(entry["logger"], entry["event"]) for entry in logs] == [("rapid", event) for event in events]
+
+
+@pytest.mark.parametrize("decoders", [[], [structlog.processors.UnicodeDecoder()]])
+@pytest.mark.parametrize("renderer", ["JSONRenderer", "KeyValueRenderer", "LogfmtRenderer"])
+def test_structlog_shows_a_node_id_as_text(decoders, renderer) -> None:
+    node_id, processors = (
+        NodeId(bytes(range(120, 136))),
+        [*decoders, getattr(structlog.processors, renderer)()],
+    )
+    line = structlog.wrap_logger(structlog.ReturnLogger(), processors).info("seen", node_id=node_id)
+    assert str(node_id) in line
+    assert node_id.decode("latin-1").encode("latin-1") == node_id
+
+
 def test_events_are_logged_by_structlog_where_that_is_configured() -> None:
     log = Log()
     with capture_logs() as logs:
         log.warning("it is late", seconds=2)
         assert log.flush()
-    assert logs == [{"event": "it is late", "seconds": 2, "log_level": "warning"}]
+    assert logs == [{"event": "it is late", "seconds": 2, "logger": "rapid", "log_level": "warning"}]
 
 
 @pytest.mark.usefixtures("unconfigured")

@@ -168,6 +168,10 @@ class Identifier(bytes):
             raise ValueError(f"expected {2 * cls.SIZE} hexadecimal digits, got {text!r}")
         return cls(raw)
 
+    def decode(self, encoding: str = "utf-8", errors: str = "strict") -> str:
+        """Return the hex text if ``errors`` is ``"replace"``, as loggers pass it to display any bytes."""
+        return self.hex() if errors == "replace" else super().decode(encoding, errors)
+
     def __str__(self) -> str:
         return self.hex()
 
