@@ -119,6 +119,8 @@ class MergeFailed:
     endpoint: Endpoint
     cluster_id: ClusterId
     reason: str
+    is_obsolete: bool = False
+    """Whether that cluster has ceased to outrank this one, as the survivors of a restart do."""
 
 
 @dataclass(slots=True)

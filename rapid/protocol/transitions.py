@@ -384,15 +384,16 @@ def complete_move(parts: Parts, state: Membership, now: float) -> None:
     on_admitted(parts, move.attempt, move.arrival, now)
 
 
-def fail_move(parts: Parts, state: Membership, reason: str, now: float) -> None:
+def fail_move(parts: Parts, state: Membership, reason: str, now: float, *, is_obsolete: bool = False) -> None:
     """End the attempt to move; this member stays in its own cluster."""
     move, state.move = state.move, None
     assert move is not None, "an attempt has failed"
     move.attempt.withdraw(now, waits=False)
     parts.context.stats["merges_failed"] += 1
     parts.rivals.back_off(move.target.cluster_id, now)
-    parts.rivals.report(move.contact, move.target, now, merging=False)
-    parts.context.outbox.notify(MergeFailed(move.contact, move.target.cluster_id, reason))
+    if not is_obsolete:  # otherwise it is reported only if it is heard of again
+        parts.rivals.report(move.contact, move.target, now, merging=False)
+    parts.context.outbox.notify(MergeFailed(move.contact, move.target.cluster_id, reason, is_obsolete))
 
 
 def on_cluster_ended(parts: Parts, state: Membership | Rejoining, now: float) -> None:

@@ -39,7 +39,10 @@ WITNESS_REMEDY = (
     "if they stay listed, repair the network or have the platform remove them"
 )
 ENDED_REMEDY = "none: the seeds found a new cluster by themselves, or else their logs say why not"
-SECOND_CLUSTER = "two clusters were founded separately: with different seeds, or while the seeds were cut off"
+SECOND_CLUSTER = (
+    "two clusters were founded separately: with different seeds, while the seeds were cut off, or by"
+    " restarted voters beside members that have not moved"
+)
 CLUSTERS_REMEDY = "give all members the same seeds and cluster_name, and restart those of the wrong cluster"
 LEFT_BEHIND = "this member has lost its quorum, and other processes have formed a cluster without it"
 LEFT_BEHIND_REMEDY = "restart this member, unless it moves there by itself, as members with a cluster_name do"
@@ -61,6 +64,8 @@ class Lifecycle:
         self._view: View | None = None
         self._is_member = False
         self._has_quorum = True
+        self.is_leaving = False
+        """A leaver may see others end just before it learns of the decision. A failed leave is reported."""
         self._seats: list[Endpoint] = []
         self._has_reported_join = self._has_reported_quorum = False
         self._reported_cluster: str | None = None
@@ -258,7 +263,7 @@ class Lifecycle:
                     cluster_id=cluster_id,
                     voters=_named(voters),
                 )
-            case VotersMissing(voters, needed) if voters:
+            case VotersMissing(voters, needed) if voters and not self.is_leaving:
                 log.warning("waiting for voters", local=self._local, voters=_named(voters), needed=needed)
             case FoundedBesideSilentSeeds(seeds):
                 log.report(
@@ -298,7 +303,9 @@ class Lifecycle:
 
     def _quorum_lost(self, event: QuorumLost, cause: str) -> None:
         self._has_quorum = False
-        if cause and not self._has_reported_quorum:
+        if self.is_leaving:
+            log.info("quorum lost", local=self._local, version=event.version, size=self._size)
+        elif cause and not self._has_reported_quorum:
             self.still_without_quorum(cause)
         else:
             log.warning("quorum lost", local=self._local, version=event.version, size=self._size)
@@ -387,6 +394,14 @@ class Lifecycle:
                     endpoint=str(endpoint),
                     cluster_id=str(cluster_id),
                     size=size,
+                )
+            case MergeFailed(endpoint, cluster_id, reason, is_obsolete=True):
+                log.info(
+                    "another cluster has not let this member in, which stays in its own",
+                    local=self._local,
+                    endpoint=str(endpoint),
+                    cluster_id=str(cluster_id),
+                    reason=reason,
                 )
             case MergeFailed(endpoint, cluster_id, reason):
                 log.warning(

@@ -225,7 +225,7 @@ class MemberRun:
 
         The future tells whether the other members agreed.
         """
-        ends_at = self.lease.clock() + budget.limit
+        ends_at, self._lifecycle.is_leaving = self.lease.clock() + budget.limit, True
         self.farewells.send(lambda: self._driver.leave(budget.timeout, ends_at - self.lease.clock()))
         return self._left
 

@@ -178,6 +178,8 @@ class JoinHandler:
         if (found := replies.mismatch(request, settings, known or mine.cluster_id)) is not None:
             name, theirs, ours = found
             self._outbox.reject(f"join_with_other_{name.replace(' ', '_')}", request.sender)
+            if request.sender in mine and theirs == self._context.former_cluster:
+                return  # the two have set out for each other's cluster, and its attempt ends by itself
             detail = f"its {name} is {theirs}, this cluster's is {ours}"
             self._refuse(token, request.sender, JoinStatus.INCOMPATIBLE, detail, request.attempt)
             return

@@ -93,7 +93,9 @@ class Rivals:
         # restarted seeds are alone or recent, their survivors have no quorum, and both are mostly gone soon
         lasts = now >= record.first_heard + context.settings.seed_probe_interval
         is_ending = moves or context.lineage.replaced(theirs.cluster_id)
-        if not is_ending and (lasts or not (theirs.recent or theirs.size == 1 or theirs.quorum_lost)):
+        # those seeds may also hear of the survivors before these have noticed the loss
+        may_be_restart = theirs.recent or theirs.size == 1 or theirs.quorum_lost or context.embargo.recent
+        if not is_ending and (lasts or not may_be_restart):
             self.report(peer, theirs, now, merging=False)
         return moves and now >= context.lease.until
 

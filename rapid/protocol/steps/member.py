@@ -279,7 +279,7 @@ def on_lease_message(
 def wake(parts: Parts, state: Membership, now: float) -> None:
     move = state.move
     if move is not None and move.arrival is None and now >= parts.context.embargo.until:
-        fail_move(parts, state, "it no longer outranks this cluster, or is gone", now)
+        fail_move(parts, state, "it no longer outranks this cluster, or is gone", now, is_obsolete=True)
     elif move is not None and now >= move.due and move.wake(state.configuration, now):
         complete_move(parts, state, now)
         return
