@@ -11,7 +11,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from math import inf
-from typing import Self, TypeVar
+from typing import Any, Self, TypeVar
 
 from rapid.concurrency.futures import resolve, uncancellable_future
 from rapid.concurrency.originals import RLock
@@ -58,6 +58,8 @@ class Feed:
         self.closed: bool = False
         self.departs: bool = False
         """Whether ``leave()`` was called. The member may still be handing off its work."""
+        self.holder: asyncio.Task[Any] | None = None
+        """The task that is in the member's context."""
         self.leaving: bool = False
         """Whether the hand-off is over, so that readers with priority (singletons) must end."""
         self.paused: bool = False
@@ -288,7 +290,8 @@ class Reader:
         self._closed = False
         with feed.lock:
             self.released: int = feed.published
-            self._taken = self.released
+            self.taken: int = self.released
+            """The number of the last change that was taken."""
             feed.enter(self, first)
 
     def close(self) -> None:
@@ -314,8 +317,8 @@ class Reader:
     def take(self) -> Change | None:
         """Return the next change; None when there is none yet, or when the changes have ended."""
         feed = self._feed
-        if self._first and self.released < self._taken:
-            self.released = self._taken
+        if self._first and self.released < self.taken:
+            self.released = self.taken
             feed.wake_followers()
         if self._closed or not self._waiting or (self._first and (feed.leaving or feed.paused)):
             return None
@@ -323,7 +326,7 @@ class Reader:
         if not self._first and number > feed.released:
             return None
         self._waiting.popleft()
-        self._taken = number
+        self.taken = number
         return change
 
     @property

@@ -7,10 +7,10 @@ import inspect
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar, copy_context
 from logging import WARNING
-from typing import Any, TypeGuard
+from typing import Any
 
 from rapid.callables import refuse_coroutine
 from rapid.concurrency.calling import Worker, attempt
@@ -18,19 +18,17 @@ from rapid.concurrency.futures import uncancellable_future
 from rapid.concurrency.tasks import create_held_task, is_cancelled
 from rapid.errors import StateError
 from rapid.log import log
-from rapid.runtime.feed import Feed
+from rapid.runtime.feed import Feed, Reader
+from rapid.runtime.returned_futures import ReturnedFutures, is_operation
+from rapid.runtime.slow_subscribers import SLOW_CALL, Lag
 from rapid.views.differences import Call
-from rapid.views.view import Change
+from rapid.views.view import Change, View, ViewChange, ViewGap
 
 Callback = Callable[[Change], Awaitable[None] | None]
 ListCalls = Callable[[Change], Iterable[Call]]
 
-SLOW_CALL = 30.0
-"""Seconds after which an awaited callback gets a warning, because all later calls wait for it."""
 CLOSE_GRACE = 1.0
 """Seconds that closing waits for a running call of ``watch``."""
-FUTURE_GRACE = 3.0
-"""Seconds that ``watch`` waits for an awaitable other than a coroutine. It may last as long as its member."""
 
 _own_call: ContextVar[Future[None] | None] = ContextVar("rapid watch call", default=None)
 _origin: ContextVar[object] = ContextVar("rapid subscriber's call", default=None)
@@ -68,16 +66,26 @@ class WatchCalls:
 
 
 class _Sentinel(asyncio.Task[Any]):
-    """A task that runs no callback, and tells when another one begins to wait for it."""
+    """A task that runs no callback, so its cancellation means a shutdown, unless a call has caused it.
 
-    def __init__(self, awaited: Callable[[_Sentinel], None], ended: Callable[[_Sentinel], None]) -> None:
-        self.relief, self._awaited = asyncio.Event(), awaited
+    It gives way to a call that waits for it, as a callback does that awaits all other tasks.
+    """
+
+    def __init__(self, is_in_call: Callable[[], bool], ended: Callable[[_Sentinel], None]) -> None:
+        self.relief, self._is_in_call = asyncio.Event(), is_in_call
+        self.is_awaited_by_call = self.is_cancelled_by_call = False
         super().__init__(self.relief.wait())
         super().add_done_callback(ended)
 
     def add_done_callback(self, *arguments: Any, **options: Any) -> None:
-        self._awaited(self)
+        if self._is_in_call():
+            self.is_awaited_by_call = True
+            self.relief.set()
         super().add_done_callback(*arguments, **options)
+
+    def cancel(self, msg: object = None) -> bool:
+        self.is_cancelled_by_call = self._is_in_call()
+        return super().cancel(msg)
 
 
 class Subscription:
@@ -92,12 +100,13 @@ class Subscription:
         self._list_calls = list_calls
         self._watches = watches
         self._due: deque[Call] = deque()
-        self._lasting: set[asyncio.Future[Any]] = set()
+        self._view: View | None = None
+        """The view of the due calls."""
+        self._futures = ReturnedFutures(feed)
+        self._lag = Lag(feed, self._changes)
         self._ended = False
         self._is_finished = False
         self._running: object = None
-        self._is_draining = False
-        """Whether the running call has waited for the sentinel, which then stays away until its end."""
 
     def begin(self) -> None:
         if not self._ended:
@@ -119,31 +128,51 @@ class Subscription:
 
     def _post_sentinel(self) -> None:
         """A shutdown cancels the sentinel together with the worker; a callback cancels only the worker."""
-        self._sentinel = _Sentinel(self._on_sentinel_awaited, self._on_sentinel_ended)
-        self._is_draining = False
+        self._sentinel = _Sentinel(self._is_in_call, self._on_sentinel_ended)
 
-    def _on_sentinel_awaited(self, sentinel: _Sentinel) -> None:
-        if sentinel is self._sentinel and self._running is not None and _origin.get() is self._running:
-            self._is_draining = True
-            sentinel.relief.set()
+    def _is_in_call(self) -> bool:
+        return self._running is not None and _origin.get() is self._running
 
     def _on_sentinel_ended(self, sentinel: _Sentinel) -> None:
-        if self._is_draining or sentinel is not self._sentinel:
-            return
+        if sentinel.is_awaited_by_call or sentinel is not self._sentinel:
+            return  # the end of that call posts another
         worker = self._worker.task
-        if sentinel.cancelled() and worker is not None and not (worker.done() or worker.cancelling()):
+        if not sentinel.cancelled():
+            self.end()
+        elif sentinel.is_cancelled_by_call and not (worker is None or is_cancelled(worker)):
             self._post_sentinel()  # a callback has cancelled all tasks but its own
-            return
-        if sentinel.cancelled() and not (self._ended or self._feed.closed):
-            log.warning("a subscription was cancelled while its member runs")
+            self._worker.wake()
+        else:
+            self._end_cancelled()
+
+    def _end_cancelled(self) -> None:
+        """End after a cancellation, and warn unless the member ends too."""
+        feed, was_ended = self._feed, self._ended
         self.end()
+        if was_ended:
+            return
+
+        def warn(_: object = None) -> None:
+            if warn in feed.listeners:
+                feed.listeners.remove(warn)
+            if not (feed.closed or feed.departs):
+                log.report(WARNING, "a subscription was cancelled while its member runs")
+
+        # where the loop is probably shutting down, only a change that the subscriber misses is worth a line
+        if log.is_configured and not (feed.holder is not None and is_cancelled(feed.holder)):
+            warn()
+        else:
+            feed.listeners.append(warn)
 
     async def _work(self) -> None:
         try:
             while not self._ended:
                 if not self._due:
-                    self._due.extend(self._list_calls(await anext(self._changes)))
-                elif not await self._call(*self._due.popleft()):
+                    await self._take_change()
+                    continue
+                if self._view is not None and self._watches is not None:
+                    await self._futures.wait_before(self._due[0], self._view)
+                if not (self._ended or await self._call(*self._due.popleft())):
                     return
         except StopAsyncIteration:
             pass
@@ -153,6 +182,14 @@ class Subscription:
             self._context = copy_context()  # later calls see the variables that earlier ones have set
         self._is_finished = True
         self._sentinel.relief.set()
+
+    async def _take_change(self) -> None:
+        if self._changes.taken == self._feed.published:
+            self._futures.on_caught_up()
+        change = await anext(self._changes)
+        if isinstance(change, ViewChange | ViewGap):
+            self._view = change.view
+        self._due.extend(self._list_calls(change))
 
     async def _call(self, callback: Callable[[Any], object], argument: object) -> bool:
         """Make a call, and return whether the next may use the same task.
@@ -166,58 +203,41 @@ class Subscription:
         def is_awaited(result: object) -> bool:
             nonlocal warning
             if isinstance(result, Coroutine) if self._watches else inspect.isawaitable(result):
-                remedy = "give it a timeout, or start long work with asyncio.create_task()"
-                warning = task.get_loop().call_later(
-                    SLOW_CALL, _report_slow_call, callback, SLOW_CALL, remedy
-                )
+                warning = task.get_loop().call_later(SLOW_CALL, self._lag.on_slow_call, callback)
             return warning is not None
 
         with _admit(self._watches, callback) as is_admitted:
             if not is_admitted:
                 return True
+            self._lag.check(callback)
             self._running = object()
             _origin.set(self._running)
             result, error = await attempt(callback, argument, is_awaited=is_awaited)
             if warning is not None:
                 warning.cancel()
-            elif result is not None and _is_operation(result):
-                _, error = await attempt(self._wait_briefly, callback, result)
+            elif result is not None and is_operation(result):
+                call = callback, argument
+                _, error = await attempt(self._futures.wait_after, call, result, self._due, self._view)
             self._running = None
-        if self._is_draining and task.cancelling() and isinstance(error, asyncio.CancelledError):
-            self.end()  # without a sentinel, any cancellation may be a shutdown
-            return True
-        if self._is_draining:
+        if self._sentinel.is_awaited_by_call:
+            if task.cancelling() and isinstance(error, asyncio.CancelledError):
+                self._end_cancelled()  # without a sentinel, any cancellation may be a shutdown
+                return True
             self._post_sentinel()
         is_stopped = is_cancelled(self._sentinel)
         if error is not None and not (is_stopped and isinstance(error, asyncio.CancelledError)):
             self._feed.callback_failed(callback, error)
         return not task.cancelling()
 
-    async def _wait_briefly(self, callback: object, result: Awaitable[Any]) -> None:
-        """Wait for a result, unless an earlier one still runs: a wait for each member would add up."""
-        future = result if asyncio.isfuture(result) else create_held_task(self._finish(callback, result))
-        if not (future.done() or self._lasting):
-            await asyncio.wait([future], timeout=FUTURE_GRACE)
-            if not future.done():
-                remedy = "later calls go on; await the future in an async function, or do not return it"
-                _report_slow_call(callback, FUTURE_GRACE, remedy)
-        if not future.done():
-            self._lasting.add(future)
-            future.add_done_callback(self._lasting.discard)
-        elif not future.cancelled():
-            future.result()
 
-    async def _finish(self, callback: object, result: Awaitable[Any]) -> None:
-        """Await an awaitable other than a future. Its cancellation does not count as a failure."""
-        _, error = await attempt(lambda: result)
-        if error is not None and not isinstance(error, asyncio.CancelledError):
-            self._feed.callback_failed(callback, error)
-
-
-def call_on_this_thread(feed: Feed, calls: Iterable[Call], watches: WatchCalls | None) -> None:
+def call_on_this_thread(
+    feed: Feed, reader: Reader, calls: Iterable[Call], watches: WatchCalls | None
+) -> None:
     """Make the calls of a subscription of :mod:`rapid.blocking`, until they end."""
+    lag = Lag(feed, reader)
     try:
         for callback, argument in calls:
+            lag.check(callback)
             with _admit(watches, callback) as is_admitted:
                 try:
                     if is_admitted:
@@ -230,23 +250,3 @@ def call_on_this_thread(feed: Feed, calls: Iterable[Call], watches: WatchCalls |
 
 def _admit(watches: WatchCalls | None, callback: object) -> AbstractContextManager[bool]:
     return nullcontext(True) if watches is None else watches.admit(callback)
-
-
-def _is_operation(result: object) -> TypeGuard[Awaitable[Any]]:
-    """Return whether a result is work to wait for, and not something that the application keeps.
-
-    Awaiting a connection or a pool would open it. These are async context managers too.
-    """
-    if asyncio.isfuture(result):
-        return not hasattr(result, "get_coro")  # a task, for which a task factory may use another class
-    return inspect.isawaitable(result) and not isinstance(result, AbstractAsyncContextManager)
-
-
-def _report_slow_call(callback: object, seconds: float, remedy: str) -> None:
-    log.report(
-        WARNING,
-        "a subscriber's callback delays all later calls",
-        callback=repr(callback),
-        seconds=seconds,
-        remedy=remedy,
-    )

@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 import rapid
 from rapid.concurrency.tasks import create_held_task
 from rapid.testing import virtual
-from tests.support.waiting import wait_until
+from tests.support.waiting import until, wait_until
 from tests.work.test_leftovers import find_warnings
 
 
@@ -167,3 +167,117 @@ async def test_a_callback_that_cancels_all_other_tasks_is_called_again(network):
         await member.update(metadata={"key": value})
     await asyncio.sleep(1)
     assert versions == [1, 2, 3]
+
+
+def warm_up(steps, seconds):
+    async def run(member):
+        steps.append(("begun", member.endpoint))
+        steps.append((await asyncio.sleep(seconds, "warm"), member.endpoint))
+
+    return lambda member: asyncio.gather(run(member))
+
+
+@pytest.mark.parametrize("pause", [0, 2.5, 4])
+@pytest.mark.parametrize("seconds", [0.5, 2.9])
+@virtual
+async def test_waits_for_futures_do_not_add_up_and_a_removal_follows_its_join(network, seconds, pause):
+    members, steps = await network.start(8), []
+    watcher = next(one for one in members if one.endpoint == one.view.members[0].endpoint)
+    leaver = next(one for one in members if one.endpoint == one.view.members[-1].endpoint)
+    watcher.watch(joined=warm_up(steps, seconds), removed=lambda one: steps.append(("removed", one.endpoint)))
+    await asyncio.sleep(pause)
+    await leaver.leave()
+    await network.until(lambda: ("removed", leaver.endpoint) in steps, timeout=3)
+    assert [step for step, at in steps if at == leaver.endpoint] == ["begun", "warm", "removed"]
+    await asyncio.sleep(5)
+    assert not find_warnings(network, "delays all later calls")
+
+
+@virtual
+async def test_short_futures_of_different_members_run_one_at_a_time(network):
+    (watcher, *_), steps = await network.start(4), []
+    watcher.watch(joined=warm_up(steps, 0.5), updated=warm_up(steps, 0.5))
+    for value in "abcde":
+        await asyncio.sleep(3)
+        await asyncio.gather(*(one.update(metadata={"key": value}) for one in network.members))
+    await asyncio.sleep(3)
+    assert [step for step, _ in steps] == ["begun", "warm"] * 24
+
+
+@virtual
+async def test_the_futures_of_many_updates_do_not_add_up_and_their_errors_count(network):
+    member, seen = await network.add(), []
+
+    async def fail():
+        await asyncio.sleep(2)
+        raise OSError
+
+    member.watch(updated=lambda one: seen.append(one) or asyncio.gather(fail()))
+    for value in range(10):
+        await member.update(metadata={"key": str(value)})
+    await network.until(lambda: len(seen) == 10, timeout=3)
+    await network.until(lambda: member.stats["callbacks_failed"] == 10, timeout=3)
+
+
+@pytest.mark.parametrize(("pause", "warnings"), [(0.1, 1), (5.1, 0)])
+@virtual
+async def test_a_subscriber_that_falls_far_behind_gets_one_warning(network, pause, warnings):
+    member, seen = await network.add(), []
+
+    async def callback(change):
+        seen.append(await asyncio.sleep(5))
+
+    member.subscribe(callback)
+    for value in range(30):
+        await member.update(metadata={"key": str(value)})
+        await asyncio.sleep(pause)
+    await network.until(lambda: len(seen) == 31, timeout=200)
+    assert len(find_warnings(network, "has fallen behind")) == warnings
+
+
+def test_a_subscriber_on_a_thread_that_falls_far_behind_gets_one_warning(monkeypatch):
+    seen, updated = [], threading.Event()
+    monkeypatch.setattr("rapid.runtime.slow_subscribers.clock", lambda: 20.0 * len(seen))
+    with capture_logs() as logs, rapid.blocking.Cluster("127.0.0.1:0") as member:
+        member.subscribe(lambda _: seen.append(updated.wait(30)))
+        for value in range(6):
+            member.update(metadata={"key": str(value)})
+        updated.set()
+        wait_until(lambda: len(seen) == 7)
+    assert [entry["event"] for entry in logs].count("a subscriber has fallen behind") == 1
+
+
+@pytest.mark.parametrize("how", ["together", "in turn", "in reverse"])
+@pytest.mark.parametrize("state", ["idle", "in a call", "after a wait for all tasks"])
+@pytest.mark.parametrize("is_marked", [False, True])
+async def test_a_cancelled_subscription_ends_with_one_warning(how, state, is_marked):
+    own, called = asyncio.all_tasks(), asyncio.Event()
+
+    async def callback(_):
+        if state == "after a wait for all tasks":
+            await asyncio.gather(*asyncio.all_tasks() - own - {asyncio.current_task()})
+        called.set()
+        if state != "idle":
+            await asyncio.Future()
+
+    def count_warnings():
+        return [entry["event"] for entry in logs].count("a subscription was cancelled while its member runs")
+
+    with capture_logs() as logs:
+        async with rapid.Cluster("127.0.0.1:0") as member:
+            if is_marked:  # as by a failed TaskGroup before Python 3.13
+                asyncio.current_task().cancel()
+                with suppress(asyncio.CancelledError):
+                    await asyncio.sleep(0)
+            member.subscribe(callback)
+            await called.wait()
+            tasks = sorted(asyncio.all_tasks() - own, key=lambda task: type(task) is asyncio.Task)
+            for task in tasks[::-1] if how == "in reverse" else tasks:
+                task.cancel()
+                if how != "together":
+                    await asyncio.wait([task])
+            await until(lambda: asyncio.all_tasks() == own)
+            await until(lambda: is_marked or count_warnings())
+            for value in "ab":
+                await member.update(metadata={"key": value})
+    assert count_warnings() == 1
