@@ -232,8 +232,12 @@ class Cluster(Lifetime):
 
         The member first hands off its exclusive work, which gets its ``handoff_timeout`` in full, and ends
         its singletons; so their functions must not call this. ``settings.leave_timeout`` limits each wait for
-        the other members. A member that was never started, could not join or is already closed has no cluster
-        to leave, so this call just closes it. Idempotent.
+        the other members. Unless you have set it, a voter that the others need stays up to four times as
+        long: 20 s, or 80 s with ``Settings.wan()``. A cancellation ends the hand-off, and leaves at most half
+        of ``settings.exit_timeout`` for the agreement.
+
+        A member that was never started, could not join or is already closed has no cluster to leave, so this
+        call just closes it. Idempotent.
 
         Raises:
             LeaveTimeout: The others have not agreed within ``settings.leave_timeout``. The member is closed
@@ -505,8 +509,9 @@ class Cluster(Lifetime):
 
         The functions may be plain or async. They run one at a time, on the event loop that
         :meth:`subscribe` would use. An exception is logged and counted as ``callbacks_failed``; that call is
-        not repeated, and the others follow. A returned coroutine is awaited, and any other awaitable, such
-        as a future, for up to 3 s. A task is not, nor is an async context manager, such as a connection.
+        not repeated, and the others follow. A returned coroutine is awaited. Other awaitables, such as
+        futures, delay the later calls by up to 3 s in total, and those for their own member by up to 3 s
+        each. A task is not awaited, nor is an async context manager, such as a connection.
 
         Closing this member ends the calls, and removes nobody. It waits a second for a running call.
 

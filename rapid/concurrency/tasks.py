@@ -1,10 +1,14 @@
-"""Holds tasks, to which an event loop has only weak references, and tells how they end."""
+"""Holds tasks, to which an event loop has only weak references, and deals with their cancellation."""
 
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from concurrent.futures import Future
+from contextlib import AbstractContextManager, nullcontext, suppress
+from math import inf
+from typing import Any, TypeVar, cast
 
 Result = TypeVar("Result")
 
@@ -41,3 +45,25 @@ def is_being_closed(error: BaseException, task: asyncio.Task[Any] | None) -> boo
     if not isinstance(error, asyncio.CancelledError | GeneratorExit):
         return False
     return task is None or asyncio.current_task(task.get_loop()) is not task
+
+
+def shield_from_anyio(error: BaseException | None) -> AbstractContextManager[object]:
+    """Shield the clean-up after an error from a cancelled scope of anyio, which would cancel each wait.
+
+    ``Task.cancel()`` still interrupts the clean-up.
+    """
+    anyio = sys.modules.get("anyio") if isinstance(error, asyncio.CancelledError) else None
+    if anyio is None or anyio.current_effective_deadline() > -inf:
+        return nullcontext()
+    return cast("AbstractContextManager[object]", anyio.CancelScope(shield=True))
+
+
+async def wait_despite_cancellation(future: Future[Any], seconds: float) -> None:
+    """Wait for a future, for so many seconds at most. The caller must raise a cancellation afterwards."""
+    now, waiting = asyncio.get_running_loop().time, asyncio.wrap_future(future)
+    deadline = now() + seconds
+    while not waiting.done() and now() < deadline:
+        with suppress(asyncio.CancelledError), shield_from_anyio(asyncio.CancelledError()):
+            await asyncio.wait([waiting], timeout=deadline - now())
+            break
+    waiting.cancel()  # otherwise asyncio would log its error

@@ -28,7 +28,7 @@ class Budget(NamedTuple):
     def for_exit(cls, settings: Settings, longest_leave: float, lease: float = 0.0) -> Budget:
         """Return the budget of an urgent exit, which also waits for a ``lease`` to expire."""
         timeout = settings.exit_timeout + lease
-        reserve = min(settings.exit_timeout / 2, settings.lease + settings.probe_interval)
+        reserve = shortest_leave(settings)
         if not is_given(settings, "exit_timeout"):
             return cls(timeout, max(timeout + reserve, longest_leave), reserve, handoff=timeout)
         # the application has chosen this time for its drains, so the leave takes only a few round trips of it
@@ -39,6 +39,11 @@ class Budget(NamedTuple):
         """Return the rest of the budget after a hand-off of this duration."""
         timeout, limit = (max(self.reserve, total - seconds) for total in (self.timeout, self.limit))
         return self._replace(timeout=timeout, limit=limit)
+
+
+def shortest_leave(settings: Settings) -> float:
+    """Return the seconds that a leave gets after a late hand-off, or after a repeated cancellation."""
+    return min(settings.exit_timeout / 2, settings.lease + settings.probe_interval)
 
 
 def report_failed_leave(reason: str) -> None:

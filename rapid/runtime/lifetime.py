@@ -11,6 +11,7 @@ from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self
 
+from rapid.concurrency.tasks import shield_from_anyio, wait_despite_cancellation
 from rapid.errors import (
     BindError,
     JoinError,
@@ -25,7 +26,7 @@ from rapid.overlay.member import (
 from rapid.runtime import sigterm
 from rapid.runtime.causes import explain_error
 from rapid.runtime.feed import Feed
-from rapid.runtime.leave_budget import NOT_LEFT, Budget, report_failed_leave
+from rapid.runtime.leave_budget import NOT_LEFT, Budget, report_failed_leave, shortest_leave
 from rapid.runtime.loading import loaded
 from rapid.runtime.member_services import MemberServices
 from rapid.runtime.options import Options
@@ -76,6 +77,7 @@ class Lifetime:
 
     async def __aenter__(self) -> Self:
         await self.start()
+        self._feed.holder = asyncio.current_task()
         return self
 
     async def __aexit__(
@@ -84,8 +86,8 @@ class Lifetime:
         """Leave and close.
 
         After an exception or a cancellation this member leaves with the budget of ``settings.exit_timeout``,
-        and the exception propagates. A second cancellation closes at once.
-        Nothing is done in a child that was forked inside of the block.
+        and the exception propagates. A second cancellation ends the hand-off, and shortens the leave to at
+        most half of that timeout. Nothing is done in a child that was forked inside of the block.
 
         A member with ``state`` is only closed, however the block ends, and stays a member: call :meth:`leave`
         in the block where it should leave.
@@ -98,6 +100,10 @@ class Lifetime:
             if self._run is not None:
                 self._run.retire()
             return
+        with shield_from_anyio(error):
+            await self._end_context(error)
+
+    async def _end_context(self, error: BaseException | None) -> None:
         try:
             if self._options.state is not None and not self._feed.departs:
                 if error is None or isinstance(error, _ORDINARY):
@@ -106,8 +112,10 @@ class Lifetime:
                     await self._abandon()
             elif error is None or self._run is None:
                 await self.leave()
-            elif self._run.lease.hurried and _is_repeated(error):
+            elif self._run.lease.hurried and isinstance(error, KeyboardInterrupt | SystemExit):
                 self._run.leave_problem = _INTERRUPTED
+            elif self._run.lease.hurried and _is_cancelled_again():
+                await self._leave_in_haste(self._run)
             else:
                 self._budget = self._run.exit_budget
                 with suppress(StateError):  # a member that has failed must not hide the block's exception
@@ -216,6 +224,9 @@ class Lifetime:
             left = run.leave(budget)
             agreed = await _ends_within(left, min(budget.limit, run.longest_leave) + 1.0) and left.result()
             problem, run.leave_problem = run.explain_failed_leave(now() - began), None
+        except asyncio.CancelledError:
+            await self._leave_in_haste(run, began + self._budget.limit - now())
+            raise
         finally:
             await self.close()
         if not agreed:
@@ -246,8 +257,25 @@ class Lifetime:
         try:
             if self._run is not None and not self._services.is_closing:
                 await self._wait_for_end(self._run.retire(), self._run.exit_timeout + CLOSE_TIMEOUT)
+        except asyncio.CancelledError:
+            await wait_despite_cancellation(self._feed.ended, shortest_leave(self._options.settings))
+            raise
         finally:
             await self.close()
+
+    async def _leave_in_haste(self, run: MemberRun, limit: float = inf) -> None:
+        """Cancel all work, and try briefly to leave, because a cancellation has interrupted the way out.
+
+        That need not be a second Ctrl-C: ``asyncio.run`` cancels each task again that outlasts the main one.
+        """
+        now = asyncio.get_running_loop().time
+        ends_at = now() + min(shortest_leave(self._options.settings), limit)
+        self._feed.departs, run.leave_problem = True, _INTERRUPTED
+        for block in run.lease.blocks:
+            block.cancel_work()
+        await wait_despite_cancellation(self._feed.close_priority(), min(LAST_STEPS, ends_at - now()))
+        seconds = max(0.0, ends_at - now())
+        await wait_despite_cancellation(run.leave(Budget(seconds, seconds)), seconds)
 
     async def _wait_for_end(self, end: Future[None], within: float) -> None:
         """Wait until the member has ended, or log an error when it takes too long."""
@@ -296,10 +324,9 @@ async def _ends_within(future: Future[Any], seconds: float) -> bool:
     return True
 
 
-def _is_repeated(error: BaseException) -> bool:
-    """Return whether an error may stem from a second signal, given that a hand-off was interrupted."""
+def _is_cancelled_again() -> bool:
     task = asyncio.current_task()
-    return isinstance(error, KeyboardInterrupt | SystemExit) or (task is not None and task.cancelling() > 1)
+    return task is not None and task.cancelling() > 1
 
 
 async def _await_view(run: MemberRun, limit: float | None) -> View:

@@ -11,6 +11,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Generic
 
 from rapid.concurrency.futures import uncancellable_future
+from rapid.concurrency.tasks import shield_from_anyio
 from rapid.errors import MetadataError
 from rapid.log import log
 from rapid.runtime.services.clock import clock
@@ -123,7 +124,8 @@ class Supervisor(Generic[Key]):
             interrupted = False  # the application has cancelled it as well
         self._begin_retiring(hurry=error is not None)
         try:
-            await asyncio.wait([self._main])
+            with shield_from_anyio(error):
+                await asyncio.wait([self._main])
         except asyncio.CancelledError:
             self._client.hurried = error is not None
             self.is_abandoned = True

@@ -248,12 +248,26 @@ class Term(Generic[Key]):
         if earlier:
             await asyncio.wait(earlier)
         self._earlier = []
-        block, task, failures = self.block, asyncio.current_task(), 0
+        await self._keep_trying()
+
+    async def _keep_trying(self, failures: int = 0, retry_at: float = -inf) -> None:
+        """Make attempts until one succeeds.
+
+        After a cancellation from outside they go on in a new task, since a shutdown may await this one.
+        """
+        block, task = self.block, asyncio.current_task()
         assert task is not None, "a term spawns this"
-        while self.loss is None:
+        while True:
+            if failures:
+                try:
+                    await asyncio.sleep(retry_at - clock())
+                except asyncio.CancelledError:
+                    self._replace(task, failures, retry_at)
+                    raise
+                if self.loss is None:
+                    self.token = block.token
             began = clock()
-            failure = await self._attempt(task)
-            if failure is None:
+            if self.loss is not None or (failure := await self._attempt(task)) is None:
                 return
             retry = block.job.retry
             block.services.count("work_failures")
@@ -264,30 +278,22 @@ class Term(Generic[Key]):
                 self.reporter.failed_at_end(self.item, failure)
                 return
             failures = 1 if clock() - began > MAX_RETRY_FACTOR * retry else failures + 1
-            pause = retry_pause(retry, failures)
-            self.failing_until = clock() + pause + retry
+            retry_at = clock() + retry_pause(retry, failures)
+            self.failing_until = retry_at + retry
             self.reporter.failed(self.item, failure, failures)
             if failures == block.job.move_after:
                 self.reporter.declined(self.item, moves=block.decline(self.item))
-            await self._pause(task, clock() + pause)
-            if self.loss is None:
-                self.token = block.token
+            if task.cancelling():
+                self._replace(task, failures, retry_at)
+                return
+
+    def _replace(self, task: Task, failures: int, retry_at: float) -> None:
+        if not self._is_stopped(task):
+            self.spawn(self._keep_trying(failures, retry_at))
 
     def _is_stopped(self, task: Task) -> bool:
         """Return whether the library or a shutdown has cancelled a task, and not just its function."""
         return self.tasks[task] or self.block.main is None or is_cancelled(self.block.main)
-
-    async def _pause(self, task: Task, until: float) -> None:
-        """Wait for the next attempt, and discard the cancellations that the last one has left."""
-        while True:
-            try:
-                await asyncio.sleep(until - clock())
-                break
-            except asyncio.CancelledError:
-                if self._is_stopped(task):
-                    raise
-        while task.uncancel():
-            pass
 
     async def _attempt(self, task: Task) -> Exception | None:
         """Call ``restore`` if it is due, then ``run``. Return the error, if any."""

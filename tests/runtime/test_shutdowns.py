@@ -1,0 +1,250 @@
+"""The usual ways to shut down a program all leave the cluster, and all end."""
+
+import asyncio
+import signal
+from contextlib import AsyncExitStack, suppress
+
+import anyio
+import pytest
+from structlog.testing import capture_logs
+
+import rapid
+from rapid import Settings, blocking
+from rapid.testing import virtual
+
+SETTINGS = Settings.local(exit_timeout=20)
+"""A busy machine must not prevent the leave."""
+WAYS = {}
+
+
+def register(way):
+    return WAYS.setdefault(way.__name__, way)
+
+
+async def serve():
+    await asyncio.Event().wait()
+
+
+def press_ctrl_c():
+    asyncio.get_running_loop().call_soon(signal.raise_signal, signal.SIGINT)
+
+
+@register
+def ctrl_c_under_gather(member):
+    async def main():
+        await asyncio.gather(member(press_ctrl_c), serve())
+
+    with pytest.raises(KeyboardInterrupt):
+        asyncio.run(main())
+
+
+@register
+def ctrl_c_under_a_task_group(member):
+    async def main():
+        async with asyncio.TaskGroup() as group:
+            group.create_task(member(press_ctrl_c))
+            group.create_task(serve())
+
+    with pytest.raises(KeyboardInterrupt):
+        asyncio.run(main())
+
+
+@register
+def ctrl_c_under_anyio(member):
+    async def main():
+        async with anyio.create_task_group() as group:
+            group.start_soon(member, press_ctrl_c)
+            group.start_soon(serve)
+
+    with pytest.raises(KeyboardInterrupt):
+        anyio.run(main)
+
+
+@register
+def cancel_in_finally(member):
+    async def main():
+        ready = asyncio.Event()
+        task = asyncio.create_task(member(ready.set))
+        try:
+            await ready.wait()
+        finally:
+            task.cancel()
+
+    asyncio.run(main())
+
+
+def run_until_stopped(member, shut_down):
+    loop = asyncio.new_event_loop()
+    try:
+        main = loop.create_task(member(loop.stop))
+        loop.run_forever()
+        shut_down(loop, [main, *asyncio.all_tasks(loop) - {main}])
+        assert main.cancelled()
+    finally:
+        loop.close()
+
+
+@register
+def cancel_together(member):
+    def shut_down(loop, tasks):
+        for task in tasks:
+            task.cancel()
+        loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
+        assert not asyncio.all_tasks(loop)
+
+    run_until_stopped(member, shut_down)
+
+
+def cancel_in_turn(loop, tasks):
+    for task in tasks:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            loop.run_until_complete(task)
+    assert not asyncio.all_tasks(loop)
+
+
+@register
+def cancel_one_by_one_from_the_first(member):
+    run_until_stopped(member, cancel_in_turn)
+
+
+@register
+def cancel_one_by_one_from_the_last(member):
+    def age(task):
+        return int(task.get_name().rpartition("-")[2]) if task.get_name().startswith("Task-") else 1 << 60
+
+    run_until_stopped(member, lambda loop, tasks: cancel_in_turn(loop, sorted(tasks, key=age, reverse=True)))
+
+
+async def enter_nothing(cluster, stack):
+    pass
+
+
+async def enter_shards(cluster, stack):
+    running = asyncio.Event()
+
+    async def run(shard, token):
+        running.set()
+        await serve()
+
+    await stack.enter_async_context(rapid.shards(cluster, 4, run))
+    await running.wait()
+
+
+async def enter_subscription(cluster, stack):
+    called = asyncio.Event()
+    cluster.subscribe(lambda _: called.set())
+    await called.wait()
+
+
+async def enter_both(cluster, stack):
+    await enter_subscription(cluster, stack)
+    await enter_shards(cluster, stack)
+
+
+async def enter_other_features(cluster, stack):
+    await stack.enter_async_context(rapid.messages(cluster, "a", lambda *_: None))
+    await stack.enter_async_context(rapid.singleton(cluster, lambda _: serve()))
+    await stack.enter_async_context(rapid.schedule(cluster, lambda *_: asyncio.sleep(0), every=1, name="a"))
+    locks = await stack.enter_async_context(rapid.locks(cluster))
+    async with locks.hold("a"):
+        pass
+
+
+@pytest.fixture
+def survivor():
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        with blocking.Cluster("127.0.0.1:0", settings=SETTINGS) as cluster:
+            yield cluster
+    finally:
+        signal.signal(signal.SIGINT, handler)
+
+
+def list_cases():
+    for way in WAYS:
+        yield pytest.param(way, enter_both)
+        for enter in (enter_nothing, enter_shards, enter_subscription, enter_other_features):
+            yield pytest.param(way, enter, marks=pytest.mark.verify)
+
+
+@pytest.mark.parametrize(("way", "enter"), list(list_cases()))
+def test_a_shutdown_leaves_and_ends(survivor, way, enter):
+    cluster = rapid.Cluster("127.0.0.1:0", seeds=[survivor.endpoint], settings=SETTINGS)
+
+    async def member(on_ready):
+        async with cluster, AsyncExitStack() as stack:
+            await enter(cluster, stack)
+            logs.clear()
+            on_ready()
+            await serve()
+
+    changes = survivor.changes(timeout=10)
+    with capture_logs() as logs:
+        WAYS[way](member)
+    assert cluster.status.state is rapid.MemberState.CLOSED
+    removal = next(change.removed[0] for change in changes if getattr(change, "removed", ()))
+    assert removal.left
+    if way != "cancel_one_by_one_from_the_last":  # it cancels work and subscriptions of a running member
+        assert not [entry for entry in logs if entry["log_level"] in ("warning", "error")]
+
+
+@virtual
+async def test_a_cancel_scope_of_anyio_lets_the_work_drain(network):
+    survivor, steps = await network.add(), []
+
+    async def run(shard, token):
+        scope.cancel()
+        await serve()
+
+    async def drain(shard, token):
+        steps.append(await asyncio.sleep(1.5, "drained"))
+
+    with anyio.CancelScope() as scope:
+        async with (
+            rapid.Cluster(network.address(), seeds=[survivor.endpoint]) as cluster,
+            rapid.shards(cluster, 1, run, drain=drain),
+        ):
+            await serve()
+    assert steps == ["drained"]
+    await survivor.wait_for(predicate=lambda view: view.size == 1, timeout=0.1)
+
+
+@pytest.mark.parametrize("settings", [Settings(), Settings.wan(), Settings(exit_timeout=2)])
+@virtual
+async def test_repeated_cancellations_leave_half_of_the_exit_timeout_for_the_leave(network, settings):
+    survivor = await network.add(settings=settings)
+
+    async def member():
+        async with rapid.Cluster(network.address(), seeds=[survivor.endpoint], settings=settings):
+            await serve()
+
+    task = asyncio.create_task(member())
+    await asyncio.sleep(10)
+    await network.crash(survivor, silent=True)
+    began = network.now
+    while task.cancel():
+        await asyncio.wait([task], timeout=0.01)
+    assert task.cancelled()
+    assert network.now - began == pytest.approx(settings.exit_timeout / 2, abs=0.1)
+    assert network.timeline().count("the departure was not agreed on in time") == 1
+
+
+@pytest.mark.parametrize("fails", [False, True])
+@virtual
+async def test_a_cancelled_task_of_a_shard_ends_and_the_work_goes_on(network, fails):
+    tasks = []
+
+    async def run(shard, token):
+        tasks.append(asyncio.current_task())
+        if fails and len(tasks) == 1:
+            raise OSError
+        await serve()
+
+    async with rapid.shards(await network.add(), 1, run, retry=5):
+        await network.until(lambda: tasks)
+        began = network.now
+        tasks[0].cancel()
+        assert (await asyncio.wait(tasks, timeout=0.1))[0]
+        await network.until(lambda: len(tasks) == 2)
+        assert network.now - began > 2
