@@ -44,6 +44,7 @@ SECOND_CLUSTER = (
     " restarted voters beside members that have not moved"
 )
 CLUSTERS_REMEDY = "give all members the same seeds and cluster_name, and restart those of the wrong cluster"
+NOT_MERGED = "another cluster has not let this member in, which stays in its own"
 LEFT_BEHIND = "this member has lost its quorum, and other processes have formed a cluster without it"
 LEFT_BEHIND_REMEDY = "restart this member, unless it moves there by itself, as members with a cluster_name do"
 WITNESSED_CLUSTER = "a second cluster was founded, which is normal while members recover with a witness"
@@ -395,22 +396,19 @@ class Lifecycle:
                     cluster_id=str(cluster_id),
                     size=size,
                 )
-            case MergeFailed(endpoint, cluster_id, reason, is_obsolete=True):
-                log.info(
-                    "another cluster has not let this member in, which stays in its own",
-                    local=self._local,
-                    endpoint=str(endpoint),
-                    cluster_id=str(cluster_id),
-                    reason=reason,
-                )
-            case MergeFailed(endpoint, cluster_id, reason):
-                log.warning(
-                    "another cluster has not let this member in, which stays in its own",
-                    local=self._local,
-                    endpoint=str(endpoint),
-                    cluster_id=str(cluster_id),
-                    reason=reason,
-                )
+            case MergeFailed():
+                self._merge_failed(event)
+
+    def _merge_failed(self, event: MergeFailed) -> None:
+        endpoint, cluster_id = str(event.endpoint), str(event.cluster_id)
+        if event.is_obsolete:
+            log.info(
+                NOT_MERGED, local=self._local, endpoint=endpoint, cluster_id=cluster_id, reason=event.reason
+            )
+        else:
+            log.warning(
+                NOT_MERGED, local=self._local, endpoint=endpoint, cluster_id=cluster_id, reason=event.reason
+            )
 
     def _is_new_cluster(self, cluster_id: str) -> bool:
         before, self._reported_cluster = self._reported_cluster, cluster_id
