@@ -81,7 +81,8 @@ class DiskWatch:
             write.ended_at = self._clock()
             seconds = write.ended_at - write.began_at
             # SQLite releases the GIL, so a busy application delays a write too
-            is_disk = self._gil is None or self._gil.meter.skip_write(monotonic())
+            gil = self._gil
+            is_disk = gil is None or gil.meter.skip_write(monotonic(), is_starved=gil.is_starved)
             if seconds < NOTABLE or not is_disk:
                 self._writes.pop()
             self._counts["state_writes"] += 1

@@ -87,10 +87,11 @@ class Meter:
             self.stalls.append((now, paused, False))
         return wait
 
-    def skip_write(self, now: float) -> bool:
+    def skip_write(self, now: float, *, is_starved: bool = False) -> bool:
         """Leave out the write since the last reading. Return False if waits for the GIL explain it."""
         wakeups = resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw - self._usage.ru_nvcsw
-        timed = (wakeups - WAKEUPS_OF_WRITE) * (sys.getswitchinterval() + TIMER_SLACK)
+        # beside a busy application any wake-up may be for the GIL: a disk with a cache causes none
+        timed = (wakeups - (0 if is_starved else WAKEUPS_OF_WRITE)) * (sys.getswitchinterval() + TIMER_SLACK)
         if SLOWEST_WAKEUP * timed > now - self._read_at:
             return False
         self._usage, self._read_at = resource.getrusage(resource.RUSAGE_THREAD), now

@@ -8,7 +8,7 @@ import pytest
 pytestmark = pytest.mark.linux
 
 
-def read(monkeypatch, *, late, wakeups, worked=0.0, is_write=False):
+def read(monkeypatch, *, late, wakeups, worked=0.0, write=None):
     """Return the stalls of a timer of one second that fires so late, as (seconds, is_gil)."""
     from rapid.runtime.gil import meter  # it needs Linux
 
@@ -20,8 +20,9 @@ def read(monkeypatch, *, late, wakeups, worked=0.0, is_write=False):
     monkeypatch.setattr(sys, "getswitchinterval", lambda: 0.005)
     found = meter.Meter()
     usage = SimpleNamespace(ru_nvcsw=1 + wakeups, ru_utime=worked, ru_stime=0.0)
-    if is_write:
-        found.skip_write(1.0 + late)
+    if write is not None and found.skip_write(1.0 + late, **write):
+        found.read(1.0 + late, 0.0, 0.0, 0.0)
+        return list(found.stalls) or "disk"
     found.read(1.0 + late, 0.0, 1.0, 1.0)
     return [(round(seconds), is_gil) for _, seconds, is_gil in found.stalls]
 
@@ -37,11 +38,17 @@ def test_a_suspension_has_no_wake_ups(monkeypatch):
 
 @pytest.mark.parametrize(
     ("wakeups", "stalls"),
-    [(15, []), (3900, [(20, True)]), (1500, [(20, True)])],
+    [(15, "disk"), (3900, [(20, True)]), (1500, [(20, True)])],
     ids=["disk", "GIL", "loaded machine"],
 )
 def test_a_write_is_left_out_unless_it_has_waited_for_the_gil(monkeypatch, wakeups, stalls):
-    assert read(monkeypatch, late=20, wakeups=wakeups, is_write=True) == stalls
+    assert read(monkeypatch, late=20, wakeups=wakeups, write={}) == stalls
+
+
+@pytest.mark.parametrize("is_starved", [False, True])
+def test_beside_a_busy_application_no_wake_up_is_put_down_to_the_disk(monkeypatch, is_starved):
+    found = read(monkeypatch, late=-0.65, wakeups=20, write={"is_starved": is_starved})  # a write of 0.35 s
+    assert (found != "disk") is is_starved
 
 
 def test_own_work_is_no_stall(monkeypatch):
