@@ -8,6 +8,7 @@ import asyncio
 import logging
 import re
 import socket
+import time
 from contextlib import AsyncExitStack, suppress
 from types import SimpleNamespace
 
@@ -16,8 +17,10 @@ import pytest
 import rapid
 from rapid import discovery
 from rapid.log import log
+from rapid.runtime.state_file import StateFile
 from rapid.transport import certificates, resolver
 from tests.cli import test_status
+from tests.platforms import test_slow_refusal as windows
 from tests.support.ports import free_port
 from tests.support.waiting import until
 from tests.transport.name_server import SERVICE, name_server
@@ -28,7 +31,9 @@ status = test_status.status
 SIGNS = {
     "name service": r"its name (was not resolved|does not resolve)",
     "provider": r"the seed provider\W",
-    "dead seeds": r"seed \S+ does not answer(?!.*its name)",
+    "dead seeds": r"seed \S+ does not answer(?!.*(its name|connection refused))",
+    "closed port": r"connection refused",
+    "disk": r"the disk (of the state file is|was) slow",
     "authority": r"an authority|its authorit",
     "certificate": r"its certificate (is not valid(?!.*authority)|does not name)",
     "secret": r"the secrets differ",
@@ -127,6 +132,47 @@ async def authority_has_ip_constraints(scene):
     return await join_under(scene, pki.root(pki.ON_ADDRESSES))
 
 
+async def disk_is_slow(scene):
+    """One write outlasts the lease. tests/processes/test_slow_disk.py delays the real fsync."""
+    member = rapid.Cluster("127.0.0.1:0", state=scene.directory / "state", settings=HASTY)
+    scene.stack.push_async_callback(member.close)
+    await member.start()
+    working, save, delays = asyncio.Event(), StateFile.save, [2.5]
+
+    async def work(shard, token):
+        working.set()
+        await asyncio.Event().wait()
+
+    def save_slowly(file, state):
+        time.sleep(delays.pop() if delays else 0)
+        save(file, state)
+
+    await scene.stack.enter_async_context(rapid.shards(member, 1, work))
+    await until(working.is_set, within=60)
+    scene.monkeypatch.setattr(StateFile, "save", save_slowly)
+    await member.update(metadata={"cause": "a write"})
+    await until(lambda: any(line.startswith("exclusive work is interrupted") for line in scene.lines))
+    return [member.endpoint]
+
+
+async def refusals_are_as_slow_as_on_windows(scene):
+    """A first seed starts, and a joiner has only a closed port as its seed. Both need their own loopback."""
+    program = """
+async def main():
+    async with rapid.Cluster(seeds[0], seeds=seeds[:2]):
+        await rapid.Cluster(seeds[2], seeds=seeds[3:], settings=rapid.Settings.lan(join_timeout=6)).start()
+asyncio.run(main())
+"""
+
+    async def status(address, *_):  # with its default timeout
+        done = await asyncio.to_thread(windows.run, "-m", "rapid", "status", address)
+        return done.returncode, done.stdout
+
+    scene.lines += (await asyncio.to_thread(windows.run, "-c", windows.START + program)).stdout.splitlines()
+    scene.status = status
+    return ["127.0.0.1:17404"]
+
+
 ROWS = {
     name_server_is_down: "name service",
     name_server_of_a_witness_goes_down: "name service",
@@ -135,6 +181,8 @@ ROWS = {
     all_seeds_are_dead: "dead seeds",
     authority_has_expired: "authority",
     authority_has_ip_constraints: "authority",
+    disk_is_slow: "disk",
+    refusals_are_as_slow_as_on_windows: "closed port",
 }
 
 
@@ -160,17 +208,22 @@ def warnings(monkeypatch):
 async def test_the_cause_is_named_and_no_other(row, status, warnings, names, tmp_path, monkeypatch):
     async with AsyncExitStack() as stack:
         scene = SimpleNamespace(
-            stack=stack, lines=warnings, names=names, directory=tmp_path, monkeypatch=monkeypatch
+            stack=stack,
+            lines=warnings,
+            names=names,
+            directory=tmp_path,
+            monkeypatch=monkeypatch,
+            status=status,
         )
         arguments = await row(scene)
         await until(lambda: ROWS[row] in find_causes(warnings))
         for seconds in (1, 5, 30):  # the command also waits for dead seeds, and a busy machine needs longer
-            exit_status, output = await status(*arguments, "--patience", 0.1, "--timeout", seconds)
-            if f"No status from {arguments[0]}" not in output:
+            exit_status, output = await scene.status(*arguments, "--patience", 0.1, "--timeout", seconds)
+            if f"No status from {arguments[0]}: no answer" not in output:
                 break
         assert find_causes(warnings) == {ROWS[row]}, warnings
         assert find_causes([" ".join(output.split())]) == {ROWS[row]}, output
-        assert exit_status
+        assert exit_status or ROWS[row] == "disk"  # a slow write in the past is only a note
         assert ("name servers" in output) == (ROWS[row] in ("name service", "provider")), output
 
 
