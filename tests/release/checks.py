@@ -52,6 +52,7 @@ CHECKS = {
     "crossed": _worlds("[all features at once](#crossed-worlds) under random faults", "crossed", 20),
     "locks": _worlds("[locks](lock-proof.md) under random faults", "locks", 6),
     "leases": _worlds("healthy owners keep their leases while others fail", "leases", 2),
+    "hundreds": _worlds("[large worlds](#large-worlds) of 22 to 300 members", "large", 30),
     "containers": _worlds("a service on a container platform", "containers", 6, "--platform api"),
     "planned": _worlds("`rapid status` during planned changes", "planned", 3),
     "faulty": _worlds("`rapid status` after a fault", "faulty", 3),

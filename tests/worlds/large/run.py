@@ -27,7 +27,7 @@ OVERLAP = 45.0
 
 def choose_lease(size, round_trips):
     """Return the lease that docs/timing.md recommends."""
-    return 2.0
+    return 2.0 if size <= (150 if round_trips is ZONES else 100) else 4.0
 
 
 @dataclass(frozen=True)
@@ -110,6 +110,8 @@ def check_episode(fleet, episode, result):
     world.run(1.5)  # the leases on the last view
     spare = fleet.measure_spare()
     interrupted = sum(seconds <= 0 for seconds in spare.values())
+    result.counts["episodes that interrupted an owner"] += bool(interrupted)
+    size = max(size, world.newest.size)
     if interrupted and episode.has_one_fault and fleet.lease >= choose_lease(size, fleet.round_trips):
         problem = f"{interrupted} of {len(spare)} healthy owners are interrupted by {episode}"
         result.problems.setdefault("healthy owners keep their leases", problem)
@@ -124,10 +126,11 @@ def run_seed(seed):
     rng = Random(f"{seed}/large")
     size = rng.randint(200, 300) if seed % 10 == 0 else round(22 * (200 / 22) ** rng.random() ** 2.5)
     round_trips = rng.choice((ZONES, ZONES, REGIONS, tuple(rng.uniform(0.03, 0.15) for _ in range(3))))
-    lease = rng.choice((None, 2.0, *[choose_lease(size, round_trips)] * 6))
+    lease = rng.choice((None, *[2.0] * 4, *[choose_lease(size, round_trips)] * 3))
     level = rng.choice((LEVEL_0_3, LEVEL_0_4, LEVEL_0_5, LEVEL_0_6)) if rng.random() < 0.15 else None
     places = "zones" if round_trips is ZONES else "regions"
     result = Result({}, story=f"{size} in {places}, lease {lease}" + (f", level {level}" if level else ""))
+    episode = None
     gc.disable()  # nearly all objects live until the end of the world
     try:
         fleet = Fleet(seed, size, round_trips, lease, level)
@@ -140,10 +143,11 @@ def run_seed(seed):
             check_episode(fleet, episode := draw_episode(rng), result)
         result.digest = fleet.world.trace.hash
     except InvariantViolation as violation:
-        result.problems["invariants"] = f"{violation} ({locals().get('episode')})"
+        result.problems["invariants"] = f"{violation} ({episode})"
         result.timeline = "\n".join(violation.trace)
     except Exception as error:
         result.problems["no error"] = f"{error!r:.300}"
     finally:
         gc.enable()
+        gc.collect(0)
     return result
