@@ -239,8 +239,8 @@ class Convergecast:
 
     def _deadline(self, now: float) -> float:
         """Return when to flood. That multiplies the load, so a busy member waits much longer."""
-        me = self._context.me
-        is_near = self._root in (me, *self._configuration.subjects(me))
+        me, root = self._context.me, self._root
+        is_near = root == me or root in self._configuration.subjects(me)
         stalled_at = self._advanced + (self._stall if is_near else self._silence) * self._delays.patience(now)
         return min(stalled_at, self._latest) + self._delays.gossip_pause(now)
 
