@@ -152,7 +152,13 @@ async def enter_other_features(cluster, stack):
 
 
 @pytest.fixture
-def survivor():
+def logs():
+    with capture_logs() as entries:
+        yield entries
+
+
+@pytest.fixture
+def survivor(logs):
     handler = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         with blocking.Cluster("127.0.0.1:0", settings=SETTINGS) as cluster:
@@ -169,7 +175,7 @@ def list_cases():
 
 
 @pytest.mark.parametrize(("way", "enter"), list(list_cases()))
-def test_a_shutdown_leaves_and_ends(survivor, way, enter):
+def test_a_shutdown_leaves_and_ends(survivor, logs, way, enter):
     cluster = rapid.Cluster("127.0.0.1:0", seeds=[survivor.endpoint], settings=SETTINGS)
 
     async def member(on_ready):
@@ -180,8 +186,7 @@ def test_a_shutdown_leaves_and_ends(survivor, way, enter):
             await serve()
 
     changes = survivor.changes(timeout=10)
-    with capture_logs() as logs:
-        WAYS[way](member)
+    WAYS[way](member)
     assert cluster.status.state is rapid.MemberState.CLOSED
     removal = next(change.removed[0] for change in changes if getattr(change, "removed", ()))
     assert removal.left
