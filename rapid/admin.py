@@ -139,13 +139,15 @@ class AdminServer:
             host = (self._cluster._advertise or self._cluster._listen).host
             with suppress(StateError):
                 host = self._cluster.endpoint.host
-        self._cluster._feed.admin_url = url = f"http://{Endpoint(host, listening.getsockname()[1])}/"
+        self._cluster._feed.conditions.admin_url = url = (
+            f"http://{Endpoint(host, listening.getsockname()[1])}/"
+        )
         self._thread = start_thread(lambda: run_loop(self._serve(listening)), "rapid admin")
         return url
 
     def __exit__(self, *exception: object) -> None:
         if self._thread is not None and self._cluster._services.is_mine:  # a forked child has no such thread
-            self._cluster._feed.admin_url = None
+            self._cluster._feed.conditions.admin_url = None
             self._stop.set_result(None)
             self._thread.join()
 

@@ -337,7 +337,8 @@ class Cluster(Lifetime):
         before = self.view.version
         await asyncio.wrap_future(run.release_seat(seat))
         view = await self.wait_for(
-            predicate=lambda view: view.version > before and seat not in self._feed.seats, timeout=timeout
+            predicate=lambda view: view.version > before and seat not in self._feed.conditions.seats,
+            timeout=timeout,
         )
         if seat in view:
             raise StateError(f"{seat} has returned, and is a member again")
@@ -424,7 +425,7 @@ class Cluster(Lifetime):
                 "oldest", "this member does not announce its age; create it with Cluster(announce_age=True)"
             )
         with self._feed.lock:
-            status, confirmed = self.status, self._feed.confirmed
+            status, confirmed = self.status, self._feed.conditions.confirmed
             # the status of a leaving member does not show it
             has_quorum = not any(isinstance(change, QuorumLost) for change in self._feed.since_view)
         me = self._in_view(status)

@@ -67,7 +67,9 @@ class AgentService(MemberControl):
                 self._report(now("admin", url=f"http://{at}/"))
                 feed = self._cluster._feed
                 loopback = "[::1]" if ":" in at.host else "127.0.0.1"
-                feed.admin_url = f"http://{loopback}:{at.port}/" if is_wildcard(at.host) else f"http://{at}/"
+                feed.conditions.admin_url = (
+                    f"http://{loopback}:{at.port}/" if is_wildcard(at.host) else f"http://{at}/"
+                )
                 feed.journal.listeners.append(partial(_forward_alert, loop, self._recorder.alerted))
             # the streams must end before the server waits for them
             stack.callback(self._events.close)

@@ -17,9 +17,8 @@ from rapid.concurrency.futures import resolve, uncancellable_future
 from rapid.concurrency.originals import RLock
 from rapid.errors import StateError
 from rapid.log import log
-from rapid.overlay.member import Endpoint
-from rapid.protocol.events import Outranked, VotersMissing
 from rapid.runtime.causes import explain_error
+from rapid.runtime.conditions import Conditions
 from rapid.runtime.journal import Journal
 from rapid.views.status import MemberState, MemberStatus
 from rapid.views.view import (
@@ -66,29 +65,7 @@ class Feed:
         """Whether the node's present input may publish more changes. Readers with priority wait for all."""
         self.error: BaseException | None = None
         self.callbacks_failed: int = 0
-        self.hangs: dict[object, str] = {}
-        """The blocks whose event loops do not respond, each with a description."""
-        self.problems: dict[object, str] = {}
-        """Descriptions of work that does not run as it should, although the member is ready."""
-        self.confirmed: bool = True
-        """False after a restart from a state file, until a majority has answered."""
-        self.outranked: Outranked = Outranked(None)
-        self.missing: VotersMissing = VotersMissing((), 0)
-        self.degraded: bool = False
-        self.seats: tuple[Endpoint, ...] = ()
-        self.unreachable: tuple[Endpoint, ...] = ()
-        self.tls_warnings: tuple[str, ...] = ()
-        self.blocked: str | None = None
-        """Why the work of a healthy member cannot be served."""
-        self.sick: str | None = None
-        """Why the member fails its self-check."""
-        self.health_check_differs: tuple[Endpoint, ...] = ()
-        self.delay: str | None = None
-        """Why the member has not joined yet, or was evicted."""
-        self.founding_problem: str | None = None
-        """Why no cluster has replaced this member's ended one, with a remedy."""
-        self.admin_url: str | None = None
-        """Where the member's page and commands are served, if it knows."""
+        self.conditions: Conditions = Conditions()
         self.journal: Journal = Journal()
         self.listeners: list[Callable[[Change], object]] = []
         """Each gets every change at once, with the lock held. It must neither block nor raise."""
@@ -108,19 +85,15 @@ class Feed:
         """Deliver a change to all readers. With a view that is not ``confirmed`` the member is not ready."""
         with self.lock:
             self.published += 1
+            self.conditions.follow(change, confirmed=confirmed)
             match change:
                 case ViewChange(view=view) | ViewGap(view=view):
-                    self.view, self.confirmed = view, confirmed
-                    self.missing = VotersMissing((), 0)  # they were those of the view before
+                    self.view = view
                     self.since_view.clear()
                 case QuorumRestored():
-                    self.confirmed = True
                     self.since_view.clear()
                 case RejoinDelayed():
                     self.since_view = [one for one in self.since_view if not isinstance(one, RejoinDelayed)]
-                    self.since_view.append(change)
-                case Evicted(rejoining=True):
-                    self.missing = VotersMissing((), 0)
                     self.since_view.append(change)
                 case QuorumLost() | Evicted() | RejoinFailed() | OtherClusterFound(merging=True):
                     self.since_view.append(change)
@@ -144,45 +117,12 @@ class Feed:
     def status(self) -> MemberStatus:
         """The member's state and newest view. Thread-safe."""
         with self.lock:
-            found = MemberStatus.after(self.view, self.current())
-            if not self.confirmed and found.state is MemberState.HEALTHY:
-                found = replace(found, state=MemberState.QUORUM_LOST)
-            found = self._add_problems(found)
+            found = self.conditions.add_to(MemberStatus.after(self.view, self.current()))
             if self.closed:
                 return replace(found, state=MemberState.CLOSED)
             if (self.departs or self.leaving) and self.view is not None:
                 return replace(found, state=MemberState.LEAVING)
             return found
-
-    def _add_problems(self, found: MemberStatus) -> MemberStatus:
-        """Add the problems that no change reports. The first one that applies gives the reason."""
-        if self.degraded or self.seats or self.unreachable or self.tls_warnings:
-            found = replace(
-                found,
-                network_degraded=self.degraded,
-                seats=self.seats,
-                unreachable=self.unreachable,
-                tls_warnings=self.tls_warnings,
-            )
-        if self.delay and found.state in (MemberState.JOINING, MemberState.EVICTED):
-            found = replace(found, reason=found.reason or self.delay)
-        if self.missing.voters:
-            found = replace(found, missing_voters=self.missing.voters, reason=str(self.missing))
-        if problem := self.founding_problem:
-            found = replace(found, reason=f"its cluster has ended, and none replaces it: {problem}")
-        if (rival := self.outranked.rival) is not None:
-            found = replace(found, outranked_by=str(rival), reason=found.reason or str(self.outranked))
-        if sick := self.sick:
-            found = replace(found, sick=sick, reason=found.reason or f"it fails its self-check: {sick}")
-        if self.health_check_differs:
-            found = replace(found, health_check_differs=self.health_check_differs)
-        if (blocked := self.blocked) and found.state is MemberState.HEALTHY:
-            found = replace(found, work_blocked=True, reason=found.reason or blocked)
-        if hangs := tuple(self.hangs.values()):
-            found = replace(found, hung=True, reason=found.reason or hangs[0])
-        if problems := tuple(self.problems.values()):
-            found = replace(found, reason=found.reason or problems[0])
-        return found
 
     def explain(self, problem: str, guess: str = "") -> str:
         """Add the cause that the member knows, or else ``guess``, to the text of an error. Thread-safe."""

@@ -95,8 +95,8 @@ def _describe_state(check: Watchdog) -> Row:
         "state": status.state.value,
         "ready": status.is_ready,
         "reason": reason,
-        "founding_problem": check.feed.founding_problem,
-        "loopback_problem": check.feed.problems.get("loopback"),
+        "founding_problem": check.feed.conditions.founding_problem,
+        "loopback_problem": check.feed.conditions.problems.get("loopback"),
         "hung": status.hung,
         "work_blocked": status.work_blocked,
         "network_degraded": status.network_degraded,
@@ -110,7 +110,7 @@ def _describe_state(check: Watchdog) -> Row:
         "witness": check.options.witness_wait is not None,
         "secret_warnings": credentials.doubts if credentials else (),
         "certificates_rejected": credentials and credentials.rejection,
-        "admin": check.feed.admin_url,
+        "admin": check.feed.conditions.admin_url,
         "settings": {name: str(value) for name, value in asdict(check.options.settings).items()},
         "counters": dict(check.driver.counts()),
     }
@@ -128,7 +128,9 @@ def _list_details(check: Watchdog) -> dict[str, list[Any]]:
     )
     return {
         "seeds": _as_texts(check.driver.seeds),
-        "other_clusters": _as_texts(filter(None, [feed.outranked.contact, *(it.endpoint for it in others)])),
+        "other_clusters": _as_texts(
+            filter(None, [feed.conditions.outranked.contact, *(it.endpoint for it in others)])
+        ),
         "unreachable": [
             {
                 "endpoint": str(peer),

@@ -339,13 +339,13 @@ class MemberRun:
             self.lease.on_renewed(event)
             return
         if isinstance(event, Evicted):
-            event = replace(event, reason=self._feed.delay or "")
+            event = replace(event, reason=self._feed.conditions.delay or "")
         before = self._translator.view
         change = self._translator.change(event)
         if isinstance(change, ViewChange | ViewGap):
             change = self._feed.journal.record(change, before)
         if isinstance(event, Installed | Seated):
-            self._feed.seats = tuple(seat.endpoint for seat in event.configuration.seats)
+            self._feed.conditions.seats = tuple(seat.endpoint for seat in event.configuration.seats)
             self._lifecycle.seats_changed(event.configuration)
         if isinstance(event, Installed):
             self.lease.on_installed(event)
@@ -412,7 +412,7 @@ class MemberRun:
             resolve(update.done, self._translator.view or view)
 
     def _on_judged(self, reason: str | None) -> None:
-        before, self._feed.sick = self._feed.sick, reason
+        before, self._feed.conditions.sick = self._feed.conditions.sick, reason
         if (before is None) is (reason is None):
             return  # another reason is not worth a view change
         self.lease.set_sick(reason)
@@ -451,9 +451,9 @@ class MemberRun:
             case JoinFailed(reason, leaving):
                 self._on_join_failed(reason, leaving=leaving, was_member=was_member)
             case NetworkQuality(degraded):
-                self._feed.degraded = degraded
+                self._feed.conditions.degraded = degraded
             case VotersMissing():
-                self._feed.missing = event
+                self._feed.conditions.missing = event
             case Left(agreed):
                 resolve(self._left, agreed)
             case Evicted(rejoining=False):

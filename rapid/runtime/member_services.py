@@ -119,10 +119,10 @@ class MemberServices:
         return await self._writer.compare_and_set(self.require_view(), name, expected, data)
 
     def report(self, key: object, problem: str | None) -> None:
-        _put(self._feed.problems, key, problem)
+        _put(self._feed.conditions.problems, key, problem)
 
     def report_hang(self, key: object, problem: str | None) -> None:
-        _put(self._feed.hangs, key, problem)
+        _put(self._feed.conditions.hangs, key, problem)
 
     def explain(self, problem: str, guess: str = "") -> str:
         return self._feed.explain(problem, guess)

@@ -116,7 +116,7 @@ class Watchdog:
         self._check_tls()
         if (risk := find_risk(self.options.seeds)) is not None:
             log.report(logging.WARNING, "the selector may split a rollout", reason=risk)
-            self.feed.problems["selector"] = risk
+            self.feed.conditions.problems["selector"] = risk
 
     def await_join(self) -> None:
         """Begin the wait after which the member says why it has not joined."""
@@ -135,10 +135,14 @@ class Watchdog:
         match event:
             case LeaseRenewed():
                 self._renewed_at = clock()
-                if self.feed.blocked:
+                if self.feed.conditions.blocked:
                     self._check_work()
             case Installed(configuration, cut):
-                self.installed_at, self._node_id, self.feed.delay = clock(), self.node.node_id, None
+                self.installed_at, self._node_id, self.feed.conditions.delay = (
+                    clock(),
+                    self.node.node_id,
+                    None,
+                )
                 self._check_founding()
                 self._check_loopback(configuration.size)
                 if cut is not None:
@@ -148,18 +152,20 @@ class Watchdog:
                         {at: it for at, it in self.unreachable.items() if at in configuration}
                     )
             case Outranked():
-                self.feed.outranked = event
+                self.feed.conditions.outranked = event
                 self._check_work()
             case OtherClusterFound():
                 self.other_cluster = clock(), event
-            case QuorumLost() if self.feed.confirmed:  # a member with a state file begins without a quorum
+            case QuorumLost() if (
+                self.feed.conditions.confirmed
+            ):  # a member with a state file begins without a quorum
                 return self._explain_lost_quorum()
             case JoinDelayed(rejoining=False):
-                self.feed.delay = self.join_problem()
+                self.feed.conditions.delay = self.join_problem()
             case Evicted(rejoining=True) if self._is_restart():
-                self.feed.delay, self._has_resumed = "it was removed while it was stopped", False
+                self.feed.conditions.delay, self._has_resumed = "it was removed while it was stopped", False
             case Evicted():
-                self.feed.delay = cause = self._explain_eviction()
+                self.feed.conditions.delay = cause = self._explain_eviction()
                 self.feed.journal.evictions.append((clock(), cause))
                 return cause
         return ""
@@ -175,7 +181,7 @@ class Watchdog:
 
     def _is_restart(self) -> bool:
         """Return whether an eviction concerns the process that has left the state file behind."""
-        is_new = not self.feed.confirmed or clock() - self.started_at < PAUSE * self._interval
+        is_new = not self.feed.conditions.confirmed or clock() - self.started_at < PAUSE * self._interval
         return is_new and self._has_resumed
 
     def join_problem(self) -> str | None:
@@ -203,9 +209,9 @@ class Watchdog:
         self._check_reloader()
 
     def _check_reloader(self) -> None:
-        if "reloader" not in self.feed.problems and reloaders.is_supervisor():
+        if "reloader" not in self.feed.conditions.problems and reloaders.is_supervisor():
             reason = "the reloader never restarts this process, so its member runs the old code after an edit"
-            self.feed.problems["reloader"] = reason
+            self.feed.conditions.problems["reloader"] = reason
             log.report(
                 logging.WARNING,
                 "a member runs in the reloader's own process",
@@ -218,16 +224,16 @@ class Watchdog:
         self._ended_at = inf if problem is None else min(self._ended_at, now)
         if not problem or now < self._ended_at + FOUNDING_PATIENCE * self.node.settings.join_attempt_timeout:
             problem = None
-        elif problem != self.feed.founding_problem:
+        elif problem != self.feed.conditions.founding_problem:
             self._lifecycle.no_founder(problem)
-        self.feed.founding_problem = problem
+        self.feed.conditions.founding_problem = problem
 
     def _check_loopback(self, size: int) -> None:
         # other members have admitted it, so they do reach it, perhaps through a proxy
         if (problem := self.driver.loopback_problem) is not None and size <= 1:
-            self.feed.problems["loopback"] = problem
+            self.feed.conditions.problems["loopback"] = problem
         else:
-            self.feed.problems.pop("loopback", None)
+            self.feed.conditions.problems.pop("loopback", None)
 
     def _check_lag(self) -> None:
         if (lag := ceil(self.node.witness_lag)) <= self._lag:
@@ -244,7 +250,7 @@ class Watchdog:
             seconds=lag,
             remedy=remedy,
         )
-        self.feed.problems["lag"] = (
+        self.feed.conditions.problems["lag"] = (
             f"the witness has lagged by {lag} s, so work can have two owners: {remedy}"
         )
 
@@ -253,9 +259,9 @@ class Watchdog:
         silent = self.node.find_silent_replicas(clock()) if self.lease.is_wanted else []
         self._silent_checks = self._silent_checks + 1 if silent else 0
         if not silent:
-            self.feed.problems.pop("silent", None)
+            self.feed.conditions.problems.pop("silent", None)
             return
-        self.feed.problems["silent"] = reason = (
+        self.feed.conditions.problems["silent"] = reason = (
             f"the witness lists {causes.list_some(silent)}, where nothing answers or refuses connections, so"
             " exclusive work may not resume after an outage; list only the members, by narrower labels or by"
             " the name of their port"
@@ -269,13 +275,15 @@ class Watchdog:
         if differing and not self._has_reported_checks:
             self._has_reported_checks = True
             self._lifecycle.health_checks_differ(differing, has_one=self.options.checks)
-        self.feed.health_check_differs = differing
+        self.feed.conditions.health_check_differs = differing
 
     def _check_join(self) -> None:
-        if not self.feed.confirmed:  # it has resumed from a state file, and no majority has answered
+        if (
+            not self.feed.conditions.confirmed
+        ):  # it has resumed from a state file, and no majority has answered
             self._lifecycle.still_without_quorum(self._explain_lost_quorum())
         elif not self.feed.journal.evictions and (problem := self.join_problem()) is not None:
-            self.feed.delay = problem
+            self.feed.conditions.delay = problem
             may_lag = self.options.witness_wait is not None and re.match(_NO_SEED, problem)
             if not (may_lag or re.match(_IN_PROGRESS, problem)):  # the node warns after `join_warning`
                 self._lifecycle.still_joining(JOIN_PATIENCE, problem)
@@ -301,11 +309,11 @@ class Watchdog:
         self.mismatches, warnings = found, [f"{peer}: {reason}" for peer, reason in found.items()]
         if (credentials := transport.credentials) is not None:
             warnings += filter(None, [credentials.rejection, *credentials.doubts])
-        self.feed.tls_warnings = tuple(warnings)
+        self.feed.conditions.tls_warnings = tuple(warnings)
 
     def _set_unreachable(self, found: dict[Endpoint, Outage]) -> None:
         before, self.unreachable = self.unreachable, dict(sorted(found.items())[:NAMED])
-        self.feed.unreachable = tuple(self.unreachable)
+        self.feed.conditions.unreachable = tuple(self.unreachable)
         new = {at: outage.reason for at, outage in self.unreachable.items() if at not in before}
         self._lifecycle.reachability_changed(new, [at for at in before if at not in found])
 
@@ -323,22 +331,22 @@ class Watchdog:
             self._could_work_since, obstacle = inf, None
         is_overdue = was_warming_up and not self.lease.is_warming_up
         # an outranked cluster has a line of its own in the log
-        if (self._is_news(obstacle) or is_overdue) and self.feed.outranked.rival is None:
+        if (self._is_news(obstacle) or is_overdue) and self.feed.conditions.outranked.rival is None:
             self._logged_obstacle = obstacle
             self._lifecycle.work_blocked(obstacle, is_expected=self.lease.is_warming_up)
-        self.feed.blocked = obstacle
+        self.feed.conditions.blocked = obstacle
 
     def _is_news(self, obstacle: str | None) -> bool:
         """Return whether work has just stopped or resumed, or another cause has lasted for two checks."""
-        if obstacle is None or self.feed.blocked is None:
-            return obstacle != self.feed.blocked
-        return obstacle == self.feed.blocked != self._logged_obstacle
+        if obstacle is None or self.feed.conditions.blocked is None:
+            return obstacle != self.feed.conditions.blocked
+        return obstacle == self.feed.conditions.blocked != self._logged_obstacle
 
     def _find_obstacle(self) -> str | None:
         """Return why a healthy member's exclusive work or locks cannot be served, or None."""
-        if self.feed.outranked.rival is not None:
+        if self.feed.conditions.outranked.rival is not None:
             self._could_work_since = clock()
-            return str(self.feed.outranked)
+            return str(self.feed.conditions.outranked)
         now, view = clock(), self.feed.view
         if (obstacle := self.node.work_obstacle(now)) is not None:
             self._could_work_since = now
@@ -374,7 +382,7 @@ class Watchdog:
         has_founded = view is not None and newest is not None and str(newest.cluster_id) != view.cluster_id
         if has_founded or self.node.founding_problem is not None:
             return causes.ENDED
-        voters = [*(voter.endpoint for voter in (view.voters if view else ())), *self.feed.seats]
+        voters = [*(voter.endpoint for voter in (view.voters if view else ())), *self.feed.conditions.seats]
         failed = {voter: outages[voter].reason for voter in voters if voter in outages}
         disk = self.driver.stalls.disk.explain(PAUSE_KEPT * self._interval)
         if disk is not None and 2 * len(failed) < len(voters):

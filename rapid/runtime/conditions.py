@@ -1,0 +1,81 @@
+"""The part of a member's status that no change reports."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from rapid.overlay.member import Endpoint
+from rapid.protocol.events import Outranked, VotersMissing
+from rapid.views.status import MemberState, MemberStatus
+from rapid.views.view import Change, Evicted, QuorumRestored, ViewChange, ViewGap
+
+
+class Conditions:
+    """The findings of the node, the watchdog and the features about one member. Any thread may set one."""
+
+    def __init__(self) -> None:
+        self.hangs: dict[object, str] = {}
+        """The blocks whose event loops do not respond, each with a description."""
+        self.problems: dict[object, str] = {}
+        """Descriptions of work that does not run as it should, although the member is ready."""
+        self.confirmed: bool = True
+        """False after a restart from a state file, until a majority has answered."""
+        self.outranked: Outranked = Outranked(None)
+        self.missing: VotersMissing = VotersMissing((), 0)
+        self.degraded: bool = False
+        self.seats: tuple[Endpoint, ...] = ()
+        self.unreachable: tuple[Endpoint, ...] = ()
+        self.tls_warnings: tuple[str, ...] = ()
+        self.blocked: str | None = None
+        """Why the work of a healthy member cannot be served."""
+        self.sick: str | None = None
+        """Why the member fails its self-check."""
+        self.health_check_differs: tuple[Endpoint, ...] = ()
+        self.delay: str | None = None
+        """Why the member has not joined yet, or was evicted."""
+        self.founding_problem: str | None = None
+        """Why no cluster has replaced this member's ended one, with a remedy."""
+        self.admin_url: str | None = None
+        """Where the member's page and commands are served, if it knows."""
+
+    def follow(self, change: Change, *, confirmed: bool) -> None:
+        """Drop the conditions that a change outdates. ``confirmed`` applies to its view."""
+        match change:
+            case ViewChange() | ViewGap():
+                self.confirmed, self.missing = confirmed, VotersMissing((), 0)
+            case QuorumRestored():
+                self.confirmed = True
+            case Evicted(rejoining=True):
+                self.missing = VotersMissing((), 0)
+
+    def add_to(self, found: MemberStatus) -> MemberStatus:
+        """Return a status with these conditions. The first one that applies gives the reason."""
+        if not self.confirmed and found.state is MemberState.HEALTHY:
+            found = replace(found, state=MemberState.QUORUM_LOST)
+        if self.degraded or self.seats or self.unreachable or self.tls_warnings:
+            found = replace(
+                found,
+                network_degraded=self.degraded,
+                seats=self.seats,
+                unreachable=self.unreachable,
+                tls_warnings=self.tls_warnings,
+            )
+        if self.delay and found.state in (MemberState.JOINING, MemberState.EVICTED):
+            found = replace(found, reason=found.reason or self.delay)
+        if self.missing.voters:
+            found = replace(found, missing_voters=self.missing.voters, reason=str(self.missing))
+        if problem := self.founding_problem:
+            found = replace(found, reason=f"its cluster has ended, and none replaces it: {problem}")
+        if (rival := self.outranked.rival) is not None:
+            found = replace(found, outranked_by=str(rival), reason=found.reason or str(self.outranked))
+        if sick := self.sick:
+            found = replace(found, sick=sick, reason=found.reason or f"it fails its self-check: {sick}")
+        if self.health_check_differs:
+            found = replace(found, health_check_differs=self.health_check_differs)
+        if (blocked := self.blocked) and found.state is MemberState.HEALTHY:
+            found = replace(found, work_blocked=True, reason=found.reason or blocked)
+        if hangs := tuple(self.hangs.values()):
+            found = replace(found, hung=True, reason=found.reason or hangs[0])
+        if problems := tuple(self.problems.values()):
+            found = replace(found, reason=found.reason or problems[0])
+        return found
