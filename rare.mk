@@ -264,7 +264,7 @@ macos: $(VENV)/.installed-dev
 # What the targets above install
 
 wine:
-	@.ci/need /usr/lib/wine/wine64:wine64 wine:wine x86_64-w64-mingw32-ld:binutils-mingw-w64-x86-64 ip:iproute2
+	@.ci/need /usr/lib/wine/wine64:wine64 wine:wine x86_64-w64-mingw32-ld:binutils-mingw-w64-x86-64 ip:iproute2 nft:nftables
 
 # the server is only unpacked, so that no service starts and no host key or account is created
 $(OPENSSH)/.installed:

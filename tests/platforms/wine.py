@@ -94,8 +94,6 @@ def install_packages(folder):
 
 
 def install(home):
-    if subprocess.call([ROOT / ".ci/need", "nft:nftables"]) != 0:
-        raise SystemExit(1)
     stamp = home / "installed"
     wanted = f"{ROOT} {EXTRAS} {OTHER_PACKAGES}\n{(ROOT / 'requirements.lock').read_text()}"
     if not stamp.exists():
