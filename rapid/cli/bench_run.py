@@ -32,9 +32,9 @@ from rapid.bench.sections import sections
 from rapid.bench.store import FAILED, MISSING, SPOILED, Store
 from rapid.bench.testbed import LocalTestbed, Testbed, open_testbed
 from rapid.bench.virtual import MODELS
+from rapid.cli.simulated_size import check_size
 from rapid.errors import RapidError
 from rapid.parsing import duration, split_list
-from rapid.proto.values import MEMBERS_LIMIT
 from rapid.system.processes import allow_all_descriptors
 
 FILE = Path("bench.sqlite")
@@ -396,10 +396,8 @@ def _sizes(text: str) -> tuple[int, ...]:
 
 
 def _simulated_sizes(text: str) -> tuple[int, ...]:
-    if max(sizes := _sizes(text)) > MEMBERS_LIMIT:
-        raise argparse.ArgumentTypeError(
-            f"{max(sizes)} is too many: a cluster holds at most {MEMBERS_LIMIT:,} members"
-        )
+    if problem := check_size(max(sizes := _sizes(text))):
+        raise argparse.ArgumentTypeError(problem)
     return sizes
 
 

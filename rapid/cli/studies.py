@@ -12,10 +12,10 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 
 from rapid.cli import figures
 from rapid.cli.progress import followed
+from rapid.cli.simulated_size import check_size
 from rapid.cli.workers import pool
 from rapid.errors import RapidError
 from rapid.proto.codec import Encoder
-from rapid.proto.values import MEMBERS_LIMIT
 from rapid.protocol.messages import Message
 from rapid.simulation.errors import ScenarioError
 from rapid.simulation.studies.conflicts import Conflicts, ConflictStudy
@@ -72,8 +72,8 @@ def run(args: argparse.Namespace) -> int:
     """Run a study. The exit status is 2 for an invalid parameter, and 1 when the study or plot fails."""
     command = COMMANDS[args.study]
     try:
-        if (size := max(args.nodes) if isinstance(args.nodes, tuple) else args.nodes) > MEMBERS_LIMIT:
-            raise ScenarioError("nodes", f"a cluster holds at most {MEMBERS_LIMIT:,} members, got {size:,}")
+        if reason := check_size(max(args.nodes) if isinstance(args.nodes, tuple) else args.nodes):
+            raise ScenarioError("nodes", reason)
         study = command.study(args)
         if args.plot is not None:
             figures.check(args.plot)

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import json
 import sys
+import tracemalloc
 from collections.abc import Callable
 from pathlib import Path
+from random import Random
+from unittest.mock import Mock
 
 import pytest
 
-from rapid.cli import bench, main, progress
+from rapid.cli import bench, main, progress, studies
+from rapid.cli.simulated_size import MEMBER_BYTES
+from rapid.simulation.studies.sample import sampled
 
 Run = Callable[..., tuple[int, str, str]]
 SMALL = {
@@ -220,14 +225,30 @@ def test_progress_is_told_only_of_what_takes_long(
 
 
 @ALL
-def test_a_size_that_no_cluster_can_have_is_refused(rapid_simulate: Run, study: str) -> None:
-    status, _, error = rapid_simulate(study, "--nodes", "32769" if study == "conflicts" else "50,32769")
-    assert (status, "32,768" in error) == (2, True)
+def test_a_size_that_cannot_fit_into_memory_is_refused(rapid_simulate: Run, study: str) -> None:
+    status, _, error = rapid_simulate(study, "--nodes", f"{'50,' * (study != 'conflicts')}{10**12}")
+    assert (status, "GB of memory" in error) == (2, True)
 
 
-def test_the_benchmarks_refuse_such_a_simulated_size_too(monkeypatch, capsys):
+@ALL
+def test_more_members_than_a_real_cluster_holds_are_measured(study, monkeypatch):
+    monkeypatch.setattr(studies, "_measure", Mock(side_effect=InterruptedError))
+    main(["simulate", study, "--nodes", f"{'100,' * (study != 'conflicts')}100000"])
+    studies._measure.assert_called_once()
+
+
+def test_the_benchmarks_have_the_same_limit(monkeypatch, capsys):
     monkeypatch.setattr(bench, "run", lambda args: args.simulated)
-    assert main(["bench", "run", "crash", "--simulated", "32768"]) == (32768,)
+    assert main(["bench", "run", "crash", "--simulated", "100000"]) == (100000,)
     with pytest.raises(SystemExit, match="2"):
-        main(["bench", "run", "crash", "--simulated", "100,32769"])
-    assert "32,768" in capsys.readouterr().err
+        main(["bench", "run", "crash", "--simulated", f"100,{10**12}"])
+    assert "GB of memory" in capsys.readouterr().err
+
+
+def test_the_smallest_simulated_member_takes_more_memory_than_the_limit_assumes():
+    tracemalloc.start()
+    try:
+        sampled(1000, 1, Random(1))
+        assert tracemalloc.get_traced_memory()[1] > 1000 * MEMBER_BYTES
+    finally:
+        tracemalloc.stop()

@@ -1,0 +1,25 @@
+"""Finds simulated sizes that cannot work. The simulator has no wire, so a cluster's limit does not apply."""
+
+from __future__ import annotations
+
+from rapid.errors import RapidError
+
+MEMBER_BYTES = 250
+"""Less memory than any simulated member takes."""
+
+
+def check_size(nodes: int) -> str | None:
+    """Return why so many members cannot be simulated on this machine, or None."""
+    from rapid.bench.machine import read_machine
+
+    try:
+        machine = read_machine()
+    except (ImportError, OSError, RapidError):  # a simulation needs neither psutil nor /proc
+        return None
+    memory = max(machine.memory, machine.available)  # the second includes swap
+    if nodes * MEMBER_BYTES <= memory:
+        return None
+    return (
+        f"{nodes:,} members do not fit into this machine's {memory / 1e9:.1f} GB of memory:"
+        f" each takes more than {MEMBER_BYTES} bytes"
+    )
