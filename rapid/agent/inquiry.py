@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from rapid.agent.printable import natural
 from rapid.errors import EndpointError
 from rapid.overlay.member import Endpoint
+from rapid.proto.values import MEMBERS_LIMIT
 from rapid.transport.capacity import capacity
-from rapid.transport.status_client import RUNS, Failure, NoStatus, ask_status
+from rapid.transport.status_client import RUNS, Failure, NoStatus, ask_listing, ask_status
 
 if TYPE_CHECKING:
     from rapid.transport.transport import Transport
@@ -88,8 +89,8 @@ _SHAPE: dict[str, Any] = {
     "departures": _Added([{"endpoint": str, "age": _NUMBER}], []),
 }
 """The keys that this release reads, with their types. A report may have more."""
-_DETAILS = [{"endpoint": str, "node_id": str, "votes": bool, "metadata": dict}]
-"""The shape of ``member_details``, which follow the addresses in ``members`` from 0.8.0 on."""
+_PAGE = {"leader": _TEXT, "members": [{"endpoint": str, "node_id": str, "votes": bool, "metadata": dict}]}
+"""The shape of a page of a listing."""
 
 
 @dataclass
@@ -110,10 +111,33 @@ async def ask_member(
     transport: Transport, peer: Endpoint, seconds: float, *, members: bool = False
 ) -> Report:
     """Return the checked report of one member. Raises :class:`NoStatus`."""
-    answer = await ask_status(transport, peer, seconds, with_members=members)
+    return _parse_report(await ask_status(transport, peer, seconds, with_members=members))
+
+
+async def list_members(transport: Transport, peer: Endpoint, seconds: float) -> Report:
+    """Return a member's report with ``leader``, and with the members of its view as ``listed``.
+
+    Up to 0.7.0, ``listed`` is empty and ``members`` has the addresses. Raises :class:`NoStatus`.
+    """
+    report: Report = {}
+
+    def take(frame: bytes) -> bool:
+        if not report:
+            report.update(_parse_report(frame), listed=[])
+            return bool(report["members"]) or not report["size"]
+        page = _parse_page(frame, room=min(report["size"], MEMBERS_LIMIT) - len(report["listed"]))
+        report["leader"] = page["leader"]
+        report["listed"] += page["members"]
+        return bool(len(report["listed"]) == report["size"])
+
+    await ask_listing(transport, peer, seconds, take)
+    return report
+
+
+def _parse_report(answer: bytes) -> Report:
     with suppress(ValueError, RecursionError, OverflowError):
         report: Report = json.loads(answer)
-        if _fits(report, _SHAPE) and _split_members(report):
+        if _fits(report, _SHAPE) and _fits(report.setdefault("members", []), [str]):
             of_view = [
                 report[key] for key in ("cluster_id", "digest", "version", "size", "voters", "view_age")
             ]
@@ -122,13 +146,14 @@ async def ask_member(
     raise NoStatus(Failure.INVALID, "its answer is not the status of a member")
 
 
-def _split_members(report: Report) -> bool:
-    """Move the descriptions from ``members`` to ``member_details``, and return whether all are valid."""
-    if not _fits(listed := report.get("members", []), [str]):
-        return False
-    report["members"] = [text for text in listed if not text.startswith("{")]
-    report["member_details"] = details = [json.loads(text) for text in listed if text.startswith("{")]
-    return _fits(details, _DETAILS) and all(_fits([*one["metadata"].values()], [str]) for one in details)
+def _parse_page(frame: bytes, room: int) -> dict[str, Any]:
+    with suppress(ValueError, RecursionError, OverflowError):
+        page: dict[str, Any] = json.loads(frame)
+        if _fits(page, _PAGE) and 0 < len(rows := page["members"]) <= room:
+            texts = [text for row in rows for text in (*row["metadata"].values(), row.get("sick", ""))]
+            if _fits(texts, [str]):
+                return page
+    raise NoStatus(Failure.INVALID, "its answer is not a list of members")
 
 
 def _fits(value: object, shape: Any) -> bool:
@@ -208,8 +233,6 @@ class _Inquiry:
             answer.error = f"a member with the cluster name {report['cluster_name']!r} answers there"
             return
         answer.report = report
-        del report["member_details"]  # the status is meant for bug reports, so it has no metadata
-        report.pop("leader", None)
         self._follow(report.pop("members"), are_members=report["state"] in IN_VIEW)
         # the addresses of refused joiners are not followed, because any stranger can choose them
         failed = [failure["endpoint"] for failure in (*report["failures"], *report["tls_mismatches"])]

@@ -83,32 +83,28 @@ def _show_from_member(args: argparse.Namespace, options: dict[str, str]) -> int:
         return remote.fail("members", problem, _STATUS.get(type(problem), 2))
     view = _describe_view(report)
     print(json.dumps(view) if args.json else as_text(view))
-    if "leader" not in report:
+    if not report["listed"]:
         print_warning(
             f"{report['endpoint']} runs {report['release']}, which reports only addresses; for the metadata,"
             " ask a member of 0.8.0 or later, or an agent with --admin"
-        )
-    elif len(report["member_details"]) < report["size"]:
-        print_warning(
-            f"the answer had room for the metadata of {len(report['member_details'])} of {report['size']}"
-            " members; for all, ask an agent with --admin"
         )
     return 0
 
 
 async def _ask(given: list[Endpoint], tls: TLS | None) -> Report:
     """Return the report of the first member that has a view."""
-    from rapid.agent.inquiry import ask_member
+    from rapid.agent.inquiry import list_members
     from rapid.transport.status_client import Failure, NoStatus
 
     problems, has_answered = [], False
     async with member_port.open_transport(tls) as transport:
         for member in given:
             try:
-                report = await ask_member(transport, member, remote.ANSWER_TIMEOUT, members=True)
+                report = await list_members(transport, member, remote.ANSWER_TIMEOUT)
             except NoStatus as problem:
                 hint = "; for an admin endpoint, use --admin" * (problem.failure is Failure.INVALID)
                 problems.append(f"cannot ask {member}: {problem}{hint}")
+                has_answered |= problem.failure is Failure.DENIED
                 continue
             if report["size"]:
                 return report
@@ -119,12 +115,11 @@ async def _ask(given: list[Endpoint], tls: TLS | None) -> Report:
 
 def _describe_view(report: Report) -> remote.Answer:
     """Convert a member's report to an agent's answer. What the member has not reported is None."""
-    known = {member["endpoint"]: member for member in report["member_details"]}
     unknown = dict.fromkeys(("node_id", "votes", "metadata"))
     return {
         **{key: report.get(key) for key in _AS_REPORTED},
         "unreachable": [peer["endpoint"] for peer in report["unreachable"]],
-        "members": [known.get(address, {"endpoint": address, **unknown}) for address in report["members"]],
+        "members": report["listed"] or [{"endpoint": address, **unknown} for address in report["members"]],
     }
 
 

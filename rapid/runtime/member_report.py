@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import asdict
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any
@@ -38,38 +38,13 @@ def encode_report(check: Watchdog, with_members: bool) -> bytes:
     lists = _list_details(check)
     omitted = [name for name, rows in lists.items() if len(rows) > ROWS]
     report = _clip({**_describe_state(check), **{name: rows[:ROWS] for name, rows in lists.items()}})
-    view = check.feed.view if with_members else None
-    if view is not None:
-        leader = view.leader()
-        report["leader"] = leader and str(leader.endpoint)
+    if with_members and (view := check.feed.view) is not None:
         report["members"] = [str(endpoint) for endpoint in view.endpoints]
     while len(answer := json.dumps({**report, "omitted": omitted}).encode()) > ANSWER_LIMIT:
         longest = max((*lists, "members"), key=lambda name: len(json.dumps(report.get(name, []))))
         report[longest] = report[longest][: len(report[longest]) // 2]
         omitted = sorted({*omitted, longest})
-    if view is None:
-        return answer
-    # under any other key, `rapid status --json` of earlier releases would print the metadata
-    report["members"] += _describe_members(view, room=ANSWER_LIMIT - len(answer))
-    return json.dumps({**report, "omitted": omitted}).encode()
-
-
-def _describe_members(view: View, room: int) -> Iterator[str]:
-    """Yield each member as the text of a JSON object, for ``rapid members``, while ``room`` bytes last."""
-    import json
-
-    for member in view.members:
-        row = {
-            "endpoint": str(member.endpoint),
-            "node_id": str(member.node_id),
-            "votes": member.votes,
-            "metadata": dict(member.metadata),
-            **({"sick": member.sick} if member.sick else {}),
-        }
-        text = json.dumps(row)
-        if (room := room - len(json.dumps(text)) - len(", ")) < 0:
-            return
-        yield text
+    return answer
 
 
 def _describe_state(check: Watchdog) -> Row:

@@ -47,6 +47,7 @@ from rapid.runtime.event_log import Lifecycle
 from rapid.runtime.farewells import Farewells
 from rapid.runtime.feed import Feed
 from rapid.runtime.leave_budget import Budget, report_failed_leave
+from rapid.runtime.member_listing import list_members
 from rapid.runtime.member_report import encode_report
 from rapid.runtime.options import Options
 from rapid.runtime.services.clock import wall_clock_origin
@@ -127,6 +128,7 @@ class MemberRun:
             self._lifecycle.listening(me, self.node_id)
             self._watchdog.start(self._node)
             self.transport.status.describe = partial(encode_report, self._watchdog)
+            self.transport.status.list_members = partial(list_members, self._watchdog)
             return self._node
 
         self._driver = Driver(make, options, self._handle_event, self._handle_end)

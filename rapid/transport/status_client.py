@@ -15,7 +15,7 @@ from rapid.transport.handshake import is_tls_mismatch
 from rapid.transport.outbound_stream import await_greeting, explain, has_connected, resolve
 from rapid.transport.reachability import simplify
 from rapid.transport.resolver import explain_delay, is_address
-from rapid.transport.status_service import STATUS_METHOD, WITH_MEMBERS
+from rapid.transport.status_service import LISTING, NOT_A_MEMBER, STATUS_METHOD, WITH_MEMBERS
 from rapid.transport.streams import ENDED
 
 if TYPE_CHECKING:
@@ -40,6 +40,8 @@ class Failure(StrEnum):
     CLOSED = "closed"
     """The connection was accepted and closed, and nothing shows that TLS is the cause."""
     BUSY = "busy"
+    DENIED = "denied"
+    """The member does not list the members for this certificate."""
     INVALID = "invalid"
 
 
@@ -56,16 +58,48 @@ async def ask_status(transport: Transport, peer: Endpoint, seconds: float, *, wi
 
     Raises :class:`NoStatus`. The transport needs its credentials, but need not listen.
     """
+    frames: list[bytes] = []
+
+    def take(frame: bytes) -> bool:
+        frames.append(frame)
+        return True
+
+    await _request(transport, peer, seconds, (WITH_MEMBERS,) if with_members else (), take)
+    return frames[0]
+
+
+async def ask_listing(
+    transport: Transport, peer: Endpoint, seconds: float, take: Callable[[bytes], bool]
+) -> None:
+    """Pass the report and then each page to ``take``, until it returns True. Each may take these seconds.
+
+    A member up to 0.7.0 sends only the report, with the addresses. Raises :class:`NoStatus`.
+    """
+    await _request(transport, peer, seconds, (WITH_MEMBERS, LISTING), take)
+
+
+async def _request(
+    transport: Transport,
+    peer: Endpoint,
+    seconds: float,
+    metadata: tuple[tuple[str, str], ...],
+    take: Callable[[bytes], bool],
+) -> None:
+    def take_and_extend(frame: bytes) -> bool:
+        if not timeout.expired():
+            timeout.reschedule(asyncio.get_running_loop().time() + seconds)
+        return take(frame)
+
     last = NoStatus(Failure.SILENT, explain_delay(seconds))
     try:
-        async with asyncio.timeout(seconds):
+        async with asyncio.timeout(seconds) as timeout:
             addresses = await resolve(transport.resolver, peer.host, seconds)
             last = NoStatus(Failure.SILENT, f"no answer within {seconds:g} s")
             explain_handshake = partial(transport.explain_handshake, addresses=addresses, port=peer.port)
             while True:
                 channel = transport.dial(peer, addresses, call_channel_options(2 * seconds))
                 try:
-                    return await _ask(channel, seconds, with_members, explain_handshake)
+                    return await _ask(channel, seconds, metadata, take_and_extend, explain_handshake)
                 except NoStatus as problem:
                     if problem.failure is Failure.REFUSED and _is_mapped_to_loopback(peer.host, addresses):
                         hint = f"{peer.host} resolves to {addresses[0]} here, so try the host's IP address"
@@ -95,15 +129,17 @@ def _is_mapped_to_loopback(host: str, addresses: Sequence[str]) -> bool:
 async def _ask(
     channel: grpc.aio.Channel,
     seconds: float,
-    with_members: bool,
+    metadata: tuple[tuple[str, str], ...],
+    take: Callable[[bytes], bool],
     explain_handshake: Callable[[str], Awaitable[str | None]],
-) -> bytes:
-    call = channel.stream_stream(STATUS_METHOD)(metadata=(WITH_MEMBERS,) if with_members else ())
+) -> None:
+    call = channel.stream_stream(STATUS_METHOD)(metadata=metadata)
     try:
         if await await_greeting(call, seconds):
-            if isinstance(answer := await call.read(), bytes):
-                return answer
-            raise NoStatus(Failure.INVALID, "it ended the request without an answer")
+            while isinstance(frame := await call.read(), bytes):
+                if take(frame):
+                    return
+            raise NoStatus(Failure.INVALID, "it ended the request without a complete answer")
     except ENDED:
         pass  # the status says why
     code, details = await call.code(), str(await call.details() or "")
@@ -111,6 +147,8 @@ async def _ask(
         raise NoStatus(Failure.OLDER, "it runs 0.3.0 or an older release, which cannot be asked")
     if code is grpc.StatusCode.RESOURCE_EXHAUSTED and "too many" in details:
         raise NoStatus(Failure.BUSY, details)
+    if code is grpc.StatusCode.PERMISSION_DENIED and details == NOT_A_MEMBER:
+        raise NoStatus(Failure.DENIED, details)
     if code is not grpc.StatusCode.UNAVAILABLE:
         raise NoStatus(Failure.INVALID, f"it does not answer as a member does: {explain(details)}")
     if "refused" in details.lower():

@@ -147,7 +147,7 @@ class Transport:
         self.openings: Openings = Openings(stats)
         self.outages: Outages = Outages(self.loop.time)
         self.refusals: Refusals = Refusals(self.loop.time)
-        self.status: StatusService = StatusService(stats)
+        self.status: StatusService = StatusService(stats, verify_address=bool(tls and tls.verify_address))
         self.is_joiner: Callable[[Endpoint, Probe], bool] = lambda to, probe: False
         """Returns whether a probe is for a process outside the view. The driver sets it."""
         self.patience: Callable[[], float] = lambda: 1.0
@@ -331,7 +331,7 @@ class Transport:
 
         ``is_planned_stop`` tells the connected peers that this member has not crashed, though it never left.
         """
-        self.closed, self.status.describe = True, None
+        self.closed, self.status.describe, self.status.list_members = True, None, None
         if self._sweep is not None:
             self._sweep.cancel()
         streams = (*self._outbound.values(), *self._inbound)

@@ -8,9 +8,14 @@ import pytest
 
 import rapid
 from rapid.cli import main
-from rapid.runtime import member_report
+from rapid.overlay.member import METADATA_LIMIT, Endpoint, Member, NodeId
+from rapid.proto.values import MEMBERS_LIMIT
+from rapid.runtime import member_listing
+from rapid.transport import status_service
 from tests.support.internals import transport_of
 from tests.support.ports import free_port
+from tests.support.waiting import until
+from tests.transport.authority import CertificateAuthority
 
 from .test_status import ANY, LOCAL, members
 
@@ -28,10 +33,11 @@ def ask(capsys, monkeypatch):
     return run
 
 
-def edit_answers(member, edit):
+def replace_pages(member, make_pages, **changed):
     service = transport_of(member).status
-    describe = service.describe
-    service.describe = lambda with_members: json.dumps(edit(json.loads(describe(with_members)))).encode()
+    listing = service.list_members()
+    report = json.dumps(json.loads(listing.report) | changed).encode()
+    service.list_members = lambda: listing._replace(report=report, pages=iter(make_pages()))
 
 
 async def test_any_member_lists_all_with_their_metadata(ask, tmp_path):
@@ -51,37 +57,63 @@ async def test_any_member_lists_all_with_their_metadata(ask, tmp_path):
         assert (await ask(b.endpoint))[:2] == (3, "")
 
 
-async def test_a_member_of_an_earlier_release_gives_the_addresses_and_a_warning(ask):
+async def test_a_member_that_ignores_the_request_gives_the_addresses_and_a_warning(ask, monkeypatch):
+    monkeypatch.setattr(status_service, "LISTING", ("unknown", "1"))
     async with members(1, metadata={"role": "cache"}) as (a,):
-        edit_answers(
-            a,
-            lambda report: (
-                report.pop("leader") and report | {"members": [str(a.endpoint)], "release": "0.7.0"}
-            ),
-        )
         code, text, err = await ask(a.endpoint)
         assert (code, text.splitlines()[-1].split()) == (0, [str(a.endpoint), "self"])
-        assert "0.7.0" in err
+        assert "only addresses" in err
         assert "voter" not in text
 
 
-async def test_metadata_that_does_not_fit_is_left_out_with_a_warning(ask, monkeypatch):
-    async with members(3, metadata={"large": "x" * 1000}) as (a, _, _):
-        describe = transport_of(a).status.describe
-        monkeypatch.setattr(member_report, "ANSWER_LIMIT", limit := len(describe(True)) - 500)
-        code, answer, err = await ask(a.endpoint, "--json")
-        assert [bool(one["metadata"]) for one in answer["members"]] == [True, True, False]
-        assert (code, "2 of 3" in err, len(describe(True)) <= limit) == (0, True, True)
-        # earlier releases print each other key in the status
-        assert "xxx" not in str(json.loads(describe(True)) | {"members": None})
+async def test_the_status_carries_only_addresses():
+    async with members(1, metadata={"role": "cache"}) as (a,):
+        report = json.loads(transport_of(a).status.describe(True))
+        assert (report["members"], "leader" in report) == ([str(a.endpoint)], False)
 
 
 @pytest.mark.parametrize(
-    "row", ["{", "{}", '{"endpoint":"a:1","node_id":"","votes":true,"metadata":{"a":1}}']
+    ("size", "value"),
+    [
+        (30, "\x01" * (METADATA_LIMIT - 1)),
+        pytest.param(10_000, "x" * 1000, marks=pytest.mark.verify),
+        pytest.param(MEMBERS_LIMIT, "x", marks=pytest.mark.verify),
+    ],
+    ids=["largest members", "most metadata", "most members"],
 )
-async def test_a_malformed_member_is_an_error(ask, row):
+async def test_a_large_view_is_listed_whole(ask, monkeypatch, size, value):
+    monkeypatch.setattr(status_service, "RATE", 100.0)
+    monkeypatch.setattr(status_service, "SHARE", 1.0)
+    many = [Member(Endpoint(f"m{n}", 1), NodeId(n.to_bytes(NodeId.SIZE)), {"k": value}) for n in range(size)]
     async with members(1) as (a,):
-        edit_answers(a, lambda report: report | {"members": [row]})
+        replace_pages(a, lambda: member_listing.encode_pages(rapid.View("", 1, "", tuple(many))), size=size)
+        code, answer, err = await ask(a.endpoint, "--json")
+    assert (code, err) == (0, "")
+    assert [one["endpoint"] for one in answer["members"]] == [str(one.endpoint) for one in many]
+    assert all(one["metadata"] == {"k": value} for one in answer["members"])
+
+
+async def test_a_view_change_between_pages_does_not_change_the_list(ask, monkeypatch):
+    monkeypatch.setattr(member_listing, "PAGE", 1)
+    async with members(3, metadata={"age": "old"}) as (a, b, c):
+        service, version = transport_of(a).status, a.view.version
+        monkeypatch.setattr(service, "_take_token", lambda _, reserve=0: not reserve or a.view.size == 2)
+        asking = asyncio.create_task(ask(a.endpoint, "--json"))
+        await until(lambda: a.stats.get("status_requests"))
+        await b.update(metadata={"age": "new"})
+        await c.close()
+        code, answer, _ = await asking
+    assert (code, answer["version"]) == (0, version)
+    assert [one["metadata"] for one in answer["members"]] == [{"age": "old"}] * 3
+
+
+ROW = {"endpoint": "a:1", "node_id": "", "votes": True, "metadata": {}}
+
+
+@pytest.mark.parametrize("rows", [None, [], [{}], [ROW | {"metadata": {"a": 1}}], [ROW], [ROW] * 3])
+async def test_a_malformed_or_incomplete_list_is_an_error(ask, rows):
+    async with members(1) as (a,):
+        replace_pages(a, lambda: [json.dumps({"leader": None, "members": rows}).encode()], size=2)
         assert (await ask(a.endpoint))[:2] == (3, "")
 
 
@@ -98,3 +130,24 @@ async def test_a_process_without_a_view_says_why(ask):
 @pytest.mark.parametrize("line", ["nonsense", "127.0.0.1:0", "127.0.0.1:1 --admin 1", "--secret-file absent"])
 async def test_bad_arguments(ask, line):
     assert (await ask(*line.split()))[:2] == (2, "")
+
+
+@pytest.mark.parametrize(
+    ("options", "issuer", "host", "expected"),
+    [
+        ({}, "ours", "elsewhere.example", 0),
+        ({}, "theirs", "127.0.0.1", 3),
+        ({"verify_address": True}, "ours", "127.0.0.1", 0),
+        ({"verify_address": True}, "ours", "elsewhere.example", 1),
+    ],
+)
+async def test_only_a_certificate_that_could_join_gets_the_metadata(
+    ask, tmp_path, options, issuer, host, expected
+):
+    issuers = {name: CertificateAuthority(tmp_path / name, name) for name in ("ours", "theirs")}
+    files = issuers[issuer].issue("client", (host,))
+    (both := tmp_path / "both.pem").write_bytes(b"".join(one.ca.read_bytes() for one in issuers.values()))
+    flags = ("--tls-ca", both, "--tls-certificate", files["certificate"], "--tls-key", files["key"])
+    async with members(1, tls=issuers["ours"].tls(**options), metadata={"role": "cache"}) as (a,):
+        code, text, err = await ask(a.endpoint, *flags)
+    assert (code, "role=cache" in text, "verify_address" in err) == (expected, expected == 0, expected == 1)

@@ -53,3 +53,20 @@ async def test_costly_answers_take_a_twentieth_of_the_thread(clock):
         answers += await count_answers(service, 1)
         clock.now += 0.1
     assert 19 <= answers <= 23  # one a second, and the first burst
+
+
+async def test_long_listings_are_few_and_leave_room_for_the_status(clock):
+    service = StatusService(stats := Counter())
+    service.describe = lambda _: b"{}"
+    service.list_members = lambda: status_service.Listing(b"{}", iter([b"{}"] * 100), ())
+    context = AsyncMock(invocation_metadata=lambda: [status_service.LISTING])
+    listings = [asyncio.create_task(service.serve(None, context)) for _ in range(5)]
+    await listings.pop()
+    assert stats == {"status_requests": 4, "rejected:status": 1}
+    assert await count_answers(service, 5) == 5
+    for listing in listings:
+        listing.cancel()
+    await asyncio.wait(listings)
+    service.list_members = lambda: status_service.Listing(b"{}", iter(()), ())
+    await service.serve(None, context)
+    assert stats["rejected:status"] == 1
