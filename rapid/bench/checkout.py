@@ -11,7 +11,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 """The directory that holds the package: a checkout, or ``site-packages``."""
 PEER_SOURCES = ROOT / "benchmarks" / "peers"
-"""The sources and build scripts of other libraries' agents. Only a checkout has them."""
+"""The sources and build scripts of the peers that only a checkout has."""
 
 
 def is_checkout() -> bool:

@@ -15,7 +15,21 @@ from rapid.bench.checkout import PEER_SOURCES, ROOT, is_checkout
 from rapid.bench.environment import split_variables
 from rapid.bench.progress import Progress
 
-BUILT = PEER_SOURCES / ".build"
+PROGRAMS = Path(__file__).with_name("programs")
+"""The sources and build scripts of the peers that are part of the package."""
+
+
+def find_build_directory() -> Path:
+    """Return where peers are built: in the checkout, or else in the user's cache."""
+    if is_checkout():
+        return PEER_SOURCES / ".build"
+    cache = os.environ.get("XDG_CACHE_HOME", "")
+    # an environment of a Python peer works only with the version of Python that has made it
+    name = f"{__version__}-python{sys.version_info.major}.{sys.version_info.minor}"
+    return Path(cache if os.path.isabs(cache) else os.path.expanduser("~/.cache"), "rapid", "bench", name)
+
+
+BUILT = find_build_directory()
 
 TOOLCHAIN_MISSING = 3
 """The exit status of a build script that lacks a tool."""
@@ -46,7 +60,7 @@ class Peer:
 
     Attributes:
         version: The version that the build pins. For ZooKeeper, the Debian version that was tested.
-        folder: The peer's folder in ``benchmarks/peers``. Variants share a folder and a build.
+        folder: The folder of its build script. Variants share a folder and a build.
         module: For this library's own peers, which have no folder: the arguments of ``python -m``.
         options: The variant's own options.
         graceful: The signal that makes a member leave.
@@ -78,11 +92,17 @@ class Peer:
         """Whether it is a version of this library, and accepts ``--set``."""
         return bool(self.module) or self.folder.startswith("release")
 
+    @property
+    def is_packaged(self) -> bool:
+        """Whether it can be built without a checkout."""
+        return bool(self.module) or (PROGRAMS / self.folder).is_dir()
+
     def build_command(self, into: Path = BUILT) -> list[str]:
         """Return the command that builds the peer. Repeating a build is cheap."""
         if self.module:
             return _python("rapid.bench.precompile")
-        return [str(PEER_SOURCES / self.folder / "build"), str(into / self.folder)]
+        # not every installer keeps a script executable
+        return ["/bin/sh", str(find_sources(self.folder) / "build"), str(into / self.folder)]
 
     def command(self, listen: str, seeds: Sequence[str], *options: str, built: Path = BUILT) -> list[str]:
         """Return the command that starts a member.
@@ -133,6 +153,11 @@ PEERS = (
 )
 
 
+def find_sources(folder: str) -> Path:
+    """Return the directory with a peer's programs and its build script."""
+    return PROGRAMS / folder if (PROGRAMS / folder).is_dir() else PEER_SOURCES / folder
+
+
 def named(name: str) -> Peer:
     """Return the peer with this name. Raises ValueError, which lists all names, for an unknown one."""
     for peer in PEERS:
@@ -160,7 +185,7 @@ def build_environment() -> dict[str, str]:
 def _build(peer: Peer) -> str | None:
     if sys.platform == "win32" and not peer.module:
         return "its build script needs a POSIX shell; use WSL, or the peers rapid and rapid-embedded"
-    if not peer.module and not is_checkout():
+    if not (peer.is_packaged or is_checkout()):
         return NEEDS_CHECKOUT
     variables, command = split_variables(peer.build_command())
     done = subprocess.run(
@@ -170,7 +195,7 @@ def _build(peer: Peer) -> str | None:
         return None
     errors = [line.strip() for line in done.stderr.splitlines() if line.strip()] or ["no error message"]
     if done.returncode == TOOLCHAIN_MISSING:
-        return errors[-1]
+        return errors[-1].removeprefix(f"{peer.folder}: ")
     sys.stderr.write(done.stderr)
     return f"its build failed with status {done.returncode}: {errors[-1]}"
 

@@ -25,9 +25,9 @@ from rapid.simulation import Processors
 def configure(parser: argparse.ArgumentParser) -> None:
     """Declare the options of ``rapid bench``."""
     parser.description = (
-        "Benchmark clusters of real processes on this machine or on many. The peers of this package work in"
-        " any installation; other libraries need a source checkout. Reports and --inventory need the extra"
-        " 'bench'."
+        "Benchmark clusters of real processes on this machine or on many. Rapid, memberlist and kinship"
+        " work in any installation; the other peers need a source checkout. Reports and --inventory need the"
+        " extra 'bench'."
     )
     parser.epilog = (
         "Exit status: 0 when all runs succeeded, apart from libraries that could not be built; 1 when a run"

@@ -16,8 +16,7 @@ from benchmarks.peers.contract import Printer, parser
 from rapid.agent.fleet import AgentProcess, Fleet
 from rapid.bench import peers
 from rapid.bench.addresses import free_addresses
-from rapid.bench.checkout import PEER_SOURCES
-from rapid.bench.peers import PEERS, TOOLCHAIN_MISSING, Peer, build, build_environment, named
+from rapid.bench.peers import PEERS, TOOLCHAIN_MISSING, Peer, build, build_environment, find_sources, named
 from rapid.bench.progress import Progress
 from rapid.bench.trial import removals
 from tests.support.processes import run_command
@@ -80,12 +79,26 @@ class TestCommands:
 
 
 class TestBuilds:
-    def test_other_libraries_are_missing_without_a_checkout(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_only_memberlist_and_kinship_are_built_without_a_checkout(self, monkeypatch, tmp_path) -> None:
         monkeypatch.setattr(peers, "is_checkout", lambda: False)
+        monkeypatch.setattr(peers, "PEER_SOURCES", tmp_path / "absent")
+        monkeypatch.setattr(peers, "build_environment", lambda: {"PATH": str(tmp_path), "PYTHON": "absent"})
+        (tmp_path / "dirname").symlink_to(_found("dirname"))
         with Progress(1) as progress:
             missing = build(OTHERS, progress)
         assert list(missing) == [peer.name for peer in OTHERS]
+        assert "needs Go" in missing.pop("memberlist")
+        assert all("venv" in missing.pop(name) for name in ("kinship", "kinship-raised"))
         assert all("needs a source checkout" in reason for reason in missing.values())
+
+    @pytest.mark.parametrize(
+        ("variable", "cache"), [("/xdg", "/xdg"), ("", "/me/.cache"), ("a", "/me/.cache")]
+    )
+    def test_an_installed_package_builds_into_the_users_cache(self, variable, cache, monkeypatch) -> None:
+        monkeypatch.setattr(peers, "is_checkout", lambda: False)
+        monkeypatch.setenv("HOME", "/me")
+        monkeypatch.setenv("XDG_CACHE_HOME", variable)
+        assert peers.find_build_directory().parent == Path(cache, "rapid", "bench")
 
     @pytest.mark.parametrize(
         ("name", "file", "pin"),
@@ -98,7 +111,7 @@ class TestBuilds:
     )
     def test_a_peers_version_is_the_one_that_is_built(self, name: str, file: str, pin: str) -> None:
         peer = named(name)
-        found = re.search(pin, (PEER_SOURCES / peer.folder / file).read_text(), re.MULTILINE)
+        found = re.search(pin, (find_sources(peer.folder) / file).read_text(), re.MULTILINE)
         assert found is not None
         assert found[1] == peer.version
 

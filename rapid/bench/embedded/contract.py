@@ -1,4 +1,4 @@
-"""The options and output of a process with several members, as benchmarks/peers/README.md describes them.
+"""The options and output of the peers' programs, as benchmarks/peers/README.md describes them.
 
 It uses only the standard library, because it also runs in the environments of other libraries.
 """
@@ -12,13 +12,44 @@ import os
 import sys
 import threading
 import time
+from collections.abc import Collection
 
 _BATCH = 0.1
 """Seconds for which views are collected into one line."""
 
 
+def create_member_parser(description: str) -> argparse.ArgumentParser:
+    """Return a parser of the options that every program with one member has."""
+    parser = argparse.ArgumentParser(description=description)
+    parser.add_argument("--listen", required=True, metavar="HOST:PORT")
+    parser.add_argument("--seed", action="append", default=[], metavar="HOST:PORT")
+    parser.add_argument("--no-members", action="store_true", help="print only the sizes of the views")
+    parser.add_argument("--wait", action="store_true", help="join at a line on standard input")
+    parser.add_argument("--exit-with-stdin", action="store_true", help="exit when standard input ends")
+    return parser
+
+
+def begin(options: argparse.Namespace) -> None:
+    """Wait for the line of ``--wait``, and then obey ``--exit-with-stdin``."""
+    if options.wait and not sys.stdin.readline():
+        sys.exit("standard input ended before the line that starts the join")
+    if options.exit_with_stdin:
+        threading.Thread(target=_exit_at_end_of_input, name="standard input", daemon=True).start()
+
+
+def _exit_at_end_of_input() -> None:
+    while os.read(sys.stdin.fileno(), 4096):
+        pass
+    os._exit(1)
+
+
+def print_view(members: Collection[str], *, with_members: bool) -> None:
+    """Report the view of a program with one member."""
+    print_event("view", size=len(members), **{"members": sorted(members)} if with_members else {})
+
+
 def create_parser(description: str) -> argparse.ArgumentParser:
-    """Return a parser of the options that every such program has."""
+    """Return a parser of the options that every program with several members has."""
     parser = argparse.ArgumentParser(description=description)
     parser.add_argument("--listen", action="append", required=True, metavar="HOST:PORT", help="per member")
     parser.add_argument("--seed", required=True, metavar="HOST:PORT")
@@ -37,7 +68,7 @@ async def wait_for_release(**description: object) -> None:
         os._exit(1)
 
     threading.Thread(target=read, name="standard input", daemon=True).start()
-    _print_event("listening", **description)
+    print_event("listening", **description)
     await released.wait()
 
 
@@ -62,9 +93,10 @@ class ViewPrinter:
         self._pending += (member, time.time(), size)
 
     def _flush(self) -> None:
-        _print_event("views", sizes=self._sizes, views=self._pending)
+        print_event("views", sizes=self._sizes, views=self._pending)
         self._pending.clear()
 
 
-def _print_event(event: str, **fields: object) -> None:
+def print_event(event: str, **fields: object) -> None:
+    """Print an event as one line of JSON, at once."""
     print(json.dumps({"t": time.time(), "event": event, **fields}), flush=True)

@@ -21,7 +21,7 @@ from pathlib import Path
 from rapid.bench.checkout import PEER_SOURCES, ROOT
 from rapid.bench.deployment import with_python
 from rapid.bench.hosts.wheels import Platform, library_files, runtime_libraries
-from rapid.bench.peers import BUILT, Peer
+from rapid.bench.peers import BUILT, Peer, find_sources
 from rapid.errors import RapidError
 from rapid.system.unix import os
 
@@ -96,7 +96,7 @@ def _peer_files(folder: str, platform: Platform, scratch: Path) -> Files:
     if (built / "venv").is_dir():
         installed = distributions(path=[str(path) for path in built.glob("venv/lib/*/site-packages")])
         libraries = [library for library in installed if library.name not in ("pip", "setuptools")]
-        pinned = PEER_SOURCES / folder / "requirements.txt"
+        pinned = find_sources(folder) / "requirements.txt"
         found = library_files(libraries, platform, scratch / f"site-{folder}", pinned)
         files |= _environment(f"{name}/venv", found, platform)
     for program in (file for file in built.iterdir() if file.is_file() and os.access(file, os.X_OK)):

@@ -1,4 +1,4 @@
-// Several members in one process, each with its own port; the contract is in ../README.md.
+// Several members in one process, each with its own port; see benchmarks/peers/README.md.
 package main
 
 import (

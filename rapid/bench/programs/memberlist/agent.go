@@ -1,4 +1,4 @@
-// One member of a hashicorp/memberlist cluster as a process; the contract is in ../README.md.
+// One member of a hashicorp/memberlist cluster as a process; see benchmarks/peers/README.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-"""One member of a kinship cluster as a process; the contract is in ../README.md."""
+"""One member of a kinship cluster as a process; see benchmarks/peers/README.md."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ import time
 import kinship
 from kinship.blocking import Cluster, EventStream
 
-from benchmarks.peers.contract import Printer, begin, exit_on_signals, parser
+from rapid.bench.embedded.contract import begin, create_member_parser, print_event, print_view
 
 JOIN_RETRY = 1.0
+ENDING_SIGNALS = signal.SIGTERM, signal.SIGINT
 
 
 def configuration(listen: str, raise_stream_limit: bool) -> kinship.Config:
@@ -56,28 +57,36 @@ def apply_event(members: set[str], event: object, cluster: Cluster | kinship.Clu
     return len(members) != size
 
 
-def follow(cluster: Cluster, events: EventStream, printer: Printer) -> None:
+def follow(cluster: Cluster, events: EventStream, *, with_members: bool) -> None:
     """Print the view at the start and at each change, until the cluster closes."""
     members = {cluster.local.name}
-    printer.view(members)
+    print_view(members, with_members=with_members)
     for event in events:
         if apply_event(members, event, cluster):
-            printer.view(members)
+            print_view(members, with_members=with_members)
+
+
+def leave(*_: object) -> None:
+    """Exit at the first signal. Later ones are ignored, so that they do not interrupt the leave."""
+    for number in ENDING_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+    sys.exit(0)
 
 
 def main() -> None:
-    options_of_all = parser("One member of a kinship cluster.")
-    options_of_all.add_argument(
+    parser = create_member_parser("One member of a kinship cluster.")
+    parser.add_argument(
         "--raise-stream-limit", action="store_true", help="serve as many streams of one address as of all"
     )
-    options = options_of_all.parse_args()
-    exit_on_signals()
+    options = parser.parse_args()
+    for number in ENDING_SIGNALS:
+        signal.signal(number, leave)
     # it leaves, and then closes, when the block ends
     with Cluster(configuration(options.listen, options.raise_stream_limit)) as cluster:
         events = cluster.events()
-        printer = Printer(with_members=not options.no_members)
-        printer.listening()
-        threading.Thread(target=follow, args=(cluster, events, printer), name="events").start()
+        print_event("listening")
+        listing = {"with_members": not options.no_members}
+        threading.Thread(target=follow, args=(cluster, events), kwargs=listing, name="events").start()
         begin(options)
         join(cluster, [seed for seed in options.seed if seed != options.listen])
         while True:

@@ -1,4 +1,4 @@
-"""Several members of a kinship cluster in one process; the contract is in ../README.md."""
+"""Several members of a kinship cluster in one process; see benchmarks/peers/README.md."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import sys
 
 import kinship
 
-from benchmarks.peers.kinship.agent import JOIN_RETRY, apply_event, configuration
 from rapid.bench.embedded.contract import ViewPrinter, create_parser, wait_for_release, wait_for_turn
+from rapid.bench.programs.kinship.agent import JOIN_RETRY, apply_event, configuration
 
 
 def slow_down(config: kinship.Config, factor: float) -> kinship.Config:
