@@ -12,7 +12,6 @@ from rapid.bench import published
 from rapid.bench.experiments import COLD, count_victims
 from rapid.bench.phases import split_sequences
 from rapid.bench.plots import (
-    BEGIN,
     Plot,
     add_legend,
     add_title,
@@ -21,6 +20,7 @@ from rapid.bench.plots import (
     plot_view_sizes,
     render_svg,
 )
+from rapid.bench.results import BEGIN
 from rapid.bench.runs import Run
 from rapid.bench.sections import Cell, Section, sections
 from rapid.bench.store import OK

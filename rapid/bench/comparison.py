@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Sequence
+from statistics import geometric_mean
 from typing import NamedTuple
 
 from rapid.bench.experiments import NOISE
 from rapid.bench.origin import AFTER, BEFORE
-from rapid.bench.ratio import FEWEST_RUNS, estimate_ratio, format_change
-from rapid.bench.results import FAULTS
+from rapid.bench.ratio import FEWEST_RUNS, estimate_ratio, format_bound, format_change
+from rapid.bench.results import DURATIONS, FAULTS
 from rapid.bench.runs import Run
 from rapid.bench.sections import Cell, Section, sections
-from rapid.bench.tables import find_title, spread
+from rapid.bench.tables import NOTHING, find_title, spread
 from rapid.errors import RapidError
 
 HEADLINES = {
@@ -45,9 +46,29 @@ class Pair(NamedTuple):
 
     def compare(self, name: str) -> tuple[str, str, str]:
         """Return the change of the median, the ratio and the verdict for one result."""
+        if (bound := self.find_bound(name)) is not None:
+            factor = format_bound(bound)
+            return NOTHING, f"at least {factor}", f"timed out: at least {factor} times as long"
+        if (bound := Pair(self.after, self.before).find_bound(name)) is not None:
+            factor = format_bound(bound)
+            return NOTHING, f"at most 1/{factor}", f"the other timed out: at least {factor} times as long"
         samples = self.read(name)
         ratio = estimate_ratio(*samples)
         return format_change(*samples), str(ratio), ratio.verdict
+
+    def find_bound(self, name: str) -> float | None:
+        """Return the least ratio, if all runs of ``after`` timed out, and later than ``before`` finished."""
+        finished = self.read(name)[0]
+        if name not in DURATIONS or not self.after.waits or min(finished, default=0) <= 0:
+            return None
+        bound = geometric_mean(self.after.waits) / geometric_mean(finished)
+        return bound if bound >= 1 else None
+
+    @property
+    def ran_in_turn(self) -> bool:
+        """Whether the same commands measured both. For a simulation that does not matter."""
+        before, after = ({run.origin.begun for run in cell.runs} for cell in self)
+        return before == after or self.after.runs[0].is_simulated
 
     @property
     def _uses_all(self) -> bool:
@@ -62,8 +83,7 @@ class Pair(NamedTuple):
             notes.append(f"{self.after.failed} against {self.before.failed} failed")
         if disturbed := self.before.disturbed + self.after.disturbed:
             notes.append(f"{disturbed} disturbed, {'included' if self._uses_all else 'left out'}")
-        commands = [{run.origin.begun for run in cell.runs} for cell in self]
-        if commands[0] != commands[1] and not self.after.runs[0].is_simulated:
+        if not self.ran_in_turn:
             notes.append("not in turn")
         return "; ".join(notes)
 

@@ -9,7 +9,7 @@ from textwrap import fill
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from rapid.bench.experiments import COLD, NOISE, START
-from rapid.bench.results import FAULTS, is_disturbed
+from rapid.bench.results import BEGIN, FAULTS, is_disturbed
 from rapid.bench.runs import Process, Run
 from rapid.bench.sections import Cell, Section, list_caveats
 from rapid.bench.store import OK
@@ -47,14 +47,6 @@ OVER_SIZES = {
     **dict.fromkeys(FAULTS, ("removed_by", "fault_views", "healthy_removals")),
     **dict.fromkeys(NOISE, ("healthy_removed", "repair_seconds")),
 }
-BEGIN = {
-    "bootstrap": "released",
-    COLD: "started",
-    "crash": "killed",
-    "freeze": "killed",
-    "churn": "restart",
-    **dict.fromkeys((*FAULTS, *NOISE), "struck"),
-}
 _EVENTS = {
     "bootstrap": "the joiners could begin",
     COLD: "the first process started",
@@ -62,9 +54,9 @@ _EVENTS = {
     "freeze": "the freeze",
     "churn": "the first restart",
 }
-_WIDE = 20
+WIDE = 20
 """The ratio of the largest to the smallest time above which the axis is logarithmic."""
-_MARKERS = "os^Dv"
+MARKERS = "os^Dv"
 _LETTER = 0.075
 """The inches of a letter in a legend."""
 
@@ -79,7 +71,7 @@ def plots(section: Section) -> Iterator[Plot]:
     if any(cell.column(name) for cell in section.cells for name in OVER_SIZES.get(experiment, ())):
         yield _over_sizes(section, OVER_SIZES[experiment])
     if experiment in BEGIN and (shown := list(_first_runs(section))):
-        yield plot_view_sizes(shown, BEGIN[experiment], section.qualify(_name_case(shown[0])))
+        yield plot_view_sizes(shown, BEGIN[experiment], section.qualify(name_case(shown[0])))
 
 
 def _distributions(section: Section, what: str) -> Plot:
@@ -97,7 +89,7 @@ def _distributions(section: Section, what: str) -> Plot:
             times = cell.times
             reached = sorted(time for time in times if time is not None)
             shares = [(count + 1) / len(times) for count in range(len(reached))]
-            style = _choose_style(section, cell)
+            style = choose_style(section, cell)
             (lines[cell.label],) = panel.step([0.0, *reached], [0.0, *shares], where="post", **style)
         _time_axis(panel, [time for cell in shown for time in cell.times if time is not None])
         panel.set(title=f"N = {nodes}", xlabel="seconds", ylim=(0, 1.02))
@@ -128,7 +120,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
             below = [median - min(column) for median, column in zip(middle, columns, strict=True)]
             above = [max(column) - median for median, column in zip(middle, columns, strict=True)]
             places = [cell.nodes * gap ** (number - (len(labels) - 1) / 2) for cell in cells]
-            style = _choose_style(section, series[0]) | {"marker": _MARKERS[number % len(_MARKERS)]}
+            style = choose_style(section, series[0]) | {"marker": MARKERS[number % len(MARKERS)]}
             lines[label] = panel.errorbar(places, middle, [below, above], capsize=3, **style)[0]
         panel.set_title(find_title(name), fontsize="medium")
         panel.set_xscale("log")
@@ -150,7 +142,7 @@ def _over_sizes(section: Section, names: tuple[str, ...]) -> Plot:
 
 def _finish(figure: Figure, section: Section, cells: Sequence[Cell], lines: Mapping[str, Any]) -> None:
     """Add the title and the legend."""
-    add_title(figure, section.qualify(_name_case(section.cells[0].runs[0])))
+    add_title(figure, section.qualify(name_case(section.cells[0].runs[0])))
     add_legend(figure, {mark_label(label, cells): line for label, line in lines.items()})
 
 
@@ -180,7 +172,8 @@ def add_legend(figure: Figure, entries: Mapping[str, Any]) -> None:
     )
 
 
-def _name_case(run: Run) -> str:
+def name_case(run: Run) -> str:
+    """Return the experiment of a run for a title, with the way in which it started and its layout."""
     if run.experiment not in START:
         return run.layout.annotate(run.experiment)
     spread = f", spread over {run.spread:g} s" * bool(run.spread)
@@ -194,10 +187,10 @@ def plot_view_sizes(shown: list[Run], begin: str, title: str) -> Plot:
     figure = create_figure(max(6.0, 3.8 * columns), 3.0 * rows)
     panels = figure.subplots(rows, columns, sharex=True, sharey=True, squeeze=False).flatten()
     # the margins show the sizes before the event and after the last change
-    length = max(_measure_length(run, begin) for run in shown)
+    length = max(measure_length(run, begin) for run in shown)
     start, end = -0.08 * length, 1.12 * length
     for panel, run in zip(panels, shown, strict=False):
-        zero = _find_time(run, begin)
+        zero = find_time(run, begin)
         # the faulty member comes last, so that no other line hides it
         for process in sorted(run.members(), key=lambda process: process.role == FAULTY):
             times, sizes = trace_sizes(process, zero, start, end, joins=experiment in ("bootstrap", COLD))
@@ -248,14 +241,15 @@ def trace_sizes(
     return [at for at, _ in points], [size for _, size in points]
 
 
-def _measure_length(run: Run, begin: str) -> float:
+def measure_length(run: Run, begin: str) -> float:
     """Return the seconds from the event to the last new view, or to a later repair or timeout."""
     times = [at for process in run.members() for at, _ in process.views]
     times += [moment.at for moment in run.moments if moment.name in ("healed", "failed")]
-    return max(0.01, max(times, default=0.0) - _find_time(run, begin))
+    return max(0.01, max(times, default=0.0) - find_time(run, begin))
 
 
-def _find_time(run: Run, name: str) -> float:
+def find_time(run: Run, name: str) -> float:
+    """Return the time of a moment that the run has reached."""
     moment = run.at(name)
     assert moment is not None, "only runs that reached this moment are shown"
     return moment.at
@@ -273,7 +267,7 @@ def _first_runs(section: Section) -> Iterator[Run]:
             yield cell.used[0]
 
 
-def _choose_style(section: Section, cell: Cell) -> dict[str, Any]:
+def choose_style(section: Section, cell: Cell) -> dict[str, Any]:
     """Return the style of a series, which is the same in all figures of a section. Simulations are dashed."""
     turn, color = divmod(section.labels().index(cell.label), 10)
     if cell.runs[0].is_simulated:
@@ -283,7 +277,7 @@ def _choose_style(section: Section, cell: Cell) -> dict[str, Any]:
 
 def _time_axis(panel: Axes, times: list[float]) -> None:
     positive = [time for time in times if time > 0]
-    if positive and max(positive) > _WIDE * min(positive):
+    if positive and max(positive) > WIDE * min(positive):
         panel.set_xscale("log")
 
 

@@ -69,6 +69,12 @@ def estimate_ratio(before: Sequence[float], after: Sequence[float]) -> Ratio:
     return Ratio(math.exp(shift), interval, verdict if abs(shift) > margin + 1e-12 else UNDECIDED)
 
 
+def format_bound(factor: float) -> str:
+    """Format a lower bound of 1 or more, rounded down so that it still holds."""
+    scale = 10 if factor < 10 else 1
+    return f"{math.floor(factor * scale + 1e-9) / scale:,g}"
+
+
 def compare_ranks(before: Sequence[float], after: Sequence[float]) -> tuple[int, float]:
     """Return by how much ``after`` outranks ``before``, and the p-value of Mann and Whitney, with ties."""
     pooled, size = sorted([*before, *after]), len(after)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from html import escape
 from pathlib import Path
 
+from rapid.bench.answer import list_sentences
+from rapid.bench.answer_plots import plot_answer
 from rapid.bench.beside_paper import INTRODUCTION, Exhibit, list_exhibits
 from rapid.bench.comparison import RATIO_HEADERS, tabulate_ratios
 from rapid.bench.experiments import EXPERIMENTS, START
@@ -21,19 +23,31 @@ from rapid.bench.store import Store
 from rapid.bench.summary import INTRODUCTION as _SUMMARY
 from rapid.bench.summary import summary
 from rapid.bench.tables import find_title, format_markdown, spread
+from rapid.bench.terms import list_terms
 from rapid.errors import RapidError
 
 Row = Sequence[str]
 
+_LONGEST_NUMBER = len("10,000 (10,000 to 10,000)")
 _STYLE = """
-body { font: 15px/1.5 system-ui, sans-serif; max-width: 75rem; margin: 2rem auto; padding: 0 1rem; }
+body { font: 16px/1.5 system-ui, sans-serif; max-width: 75rem; margin: 2rem auto; padding: 0 1rem; }
+body { overflow-wrap: break-word; }
+h1, h2, h3 { line-height: 1.25; }
+p, ul, dl, figcaption { max-width: 52rem; }
+ul { padding-left: 1.2rem; }
+li { margin: .3rem 0; }
+dt { font-weight: 600; }
+dd { margin: 0 0 .4rem 1.2rem; }
+.wide { overflow-x: auto; }
 table { border-collapse: collapse; margin: 1rem 0; font-size: 13px; }
-th, td { padding: .25rem .6rem; border-bottom: 1px solid #ddd; text-align: right; }
+th, td { padding: .25rem .45rem; border-bottom: 1px solid #ddd; text-align: left; }
 th { vertical-align: bottom; }
-td:first-child, th:first-child { text-align: left; }
+td.number { white-space: nowrap; font-variant-numeric: tabular-nums; }
+td.prose { min-width: 7rem; }
 figure { margin: 1.5rem 0; }
-figure svg { max-width: 100%; height: auto; }
-figcaption, .conditions { color: #555; font-size: 13px; }
+figure svg { max-width: 100%; min-width: 36rem; height: auto; }
+.answer figure svg { width: 48rem; min-width: 0; }
+figcaption, .conditions { color: #555; font-size: 14px; }
 """
 
 
@@ -51,8 +65,10 @@ def write(store: Store, out: Path, *, compare_commits: bool) -> list[Path]:
     except OSError as problem:
         raise RapidError(f"cannot create the directory {out}: {problem}") from problem
     page, tables = out / "index.html", out / "summary.md"
-    page.write_text("".join(f"{part}\n" for part in _html(store, found, out / "figures")), encoding="utf-8")
-    tables.write_text("".join(f"{part}\n" for part in _markdown(store, found)), encoding="utf-8")
+    markdown = "".join(f"{part}\n" for part in _markdown(store, found))
+    html = _html(store, found, list_terms(markdown), out / "figures")
+    page.write_text("".join(f"{part}\n" for part in html), encoding="utf-8")
+    tables.write_text(markdown, encoding="utf-8")
     return [page, tables]
 
 
@@ -86,6 +102,12 @@ def _title(section: Section) -> str:
     if run.spread and experiment in START:
         title = title.replace("at once", f"within {run.spread:g} s")
     return section.qualify(run.layout.annotate(title))
+
+
+def _answers(found: Sequence[Section]) -> list[tuple[Section, list[str]]]:
+    """Return the sections that have a result with their sentences, the bootstraps first."""
+    ordered = sorted(found, key=lambda section: section.conditions.experiment not in START)
+    return [(section, sentences) for section in ordered if (sentences := list_sentences(section))]
 
 
 def _exhibits(found: Sequence[Section]) -> list[Exhibit]:
@@ -126,7 +148,11 @@ _HEAD = (
 
 
 def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
-    yield f"# Benchmarks\n\n{_SUMMARY}\n"
+    yield "# Benchmarks\n"
+    for section, sentences in _answers(found):
+        yield f"**{_title(section)}**\n"
+        yield "".join(f"- {sentence}\n" for sentence in sentences)
+    yield f"{_SUMMARY}\n"
     yield format_markdown(*summary(found))
     yield f"\n{_HEAD}"
     if exhibits := _exhibits(found):
@@ -153,7 +179,7 @@ def _markdown(store: Store, found: list[Section]) -> Iterator[str]:
     yield "\n</details>"
 
 
-def _html(store: Store, found: list[Section], figures: Path) -> Iterator[str]:
+def _html(store: Store, found: list[Section], terms: Mapping[str, str], figures: Path) -> Iterator[str]:
     names: Counter[str] = Counter()
 
     def show(plot: Plot, topic: str) -> str:
@@ -163,7 +189,17 @@ def _html(store: Store, found: list[Section], figures: Path) -> Iterator[str]:
         return _html_figure(plot)
 
     yield "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n<title>Benchmarks</title>"
-    yield f"<style>{_STYLE}</style>\n<h1>Benchmarks</h1>\n<p>{escape(_SUMMARY)}</p>"
+    yield '<meta name=viewport content="width=device-width, initial-scale=1">'
+    yield f"<style>{_STYLE}</style>\n<h1>Benchmarks</h1>"
+    answers = _answers(found)
+    for section, sentences in followed(answers, len(answers), "answers drawn"):
+        drawn = [show(plot, section.conditions.experiment) for plot in plot_answer(section)]
+        yield f"<section class=answer>\n<h2>{escape(_title(section))}</h2>"
+        yield from (*drawn[:1], _html_list(sentences), *drawn[1:], "</section>")
+    yield "<h2>Terms</h2>\n<dl>"
+    for term, meaning in terms.items():
+        yield f"<dt>{escape(term)}</dt><dd>{escape(meaning)}</dd>"
+    yield f"</dl>\n<h2>Summary</h2>\n<p>{escape(_SUMMARY)}</p>"
     yield from _html_table(*summary(found))
     yield f"<p>{escape(_HEAD)}</p>"
     if exhibits := _exhibits(found):
@@ -174,7 +210,7 @@ def _html(store: Store, found: list[Section], figures: Path) -> Iterator[str]:
         yield from (show(draw(), "paper") for draw in exhibit.plots)
     for section in followed(found, len(found), "sections drawn"):
         conditions = escape(str(section.conditions))
-        yield f"<h2>{escape(_title(section))}</h2>"
+        yield f"<h2>Details of {escape(_title(section))}</h2>"
         yield from _html_table(*table(section))
         yield from (f"<p>{escape(caveat)}</p>" for caveat in list_caveats(section.cells))
         if (ratios := _ratios(section))[1]:
@@ -182,7 +218,7 @@ def _html(store: Store, found: list[Section], figures: Path) -> Iterator[str]:
             yield from _html_table(*ratios)
         yield f"<details class=conditions><summary>Conditions</summary>{conditions}</details>"
         if failures := problems(section):
-            yield f"<ul>{''.join(f'<li>{escape(line)}</li>' for line in failures)}</ul>"
+            yield _html_list(failures)
         yield from (show(plot, section.conditions.experiment) for plot in plots(section))
     if (hosts := _hosts(store))[1]:
         yield f"<h2>Hosts</h2>\n<p>{escape(_HOSTS)}</p>"
@@ -192,12 +228,24 @@ def _html(store: Store, found: list[Section], figures: Path) -> Iterator[str]:
     yield "</details>"
 
 
+def _html_list(lines: Sequence[str]) -> str:
+    return f"<ul>{''.join(f'<li>{escape(line)}</li>' for line in lines)}</ul>"
+
+
 def _html_figure(plot: Plot) -> str:
-    return f"<figure>\n{plot.svg}<figcaption>{escape(plot.caption)}</figcaption>\n</figure>"
+    caption = f"<figcaption>{escape(plot.caption)}</figcaption>"
+    return f"<figure>\n<div class=wide>{plot.svg}</div>{caption}\n</figure>"
 
 
 def _html_table(header: Row, rows: Sequence[Row]) -> Iterator[str]:
-    yield f"<table>\n<tr>{''.join(f'<th>{escape(cell)}</th>' for cell in header)}</tr>"
+    yield "<div class=wide tabindex=0><table>"
+    yield f"<tr>{''.join(f'<th>{escape(cell)}</th>' for cell in header)}</tr>"
     for row in rows:
-        yield f"<tr>{''.join(f'<td>{escape(cell)}</td>' for cell in row)}</tr>"
-    yield "</table>"
+        yield f"<tr>{''.join(map(_html_cell, row))}</tr>"
+    yield "</table></div>"
+
+
+def _html_cell(text: str) -> str:
+    """Return a cell. A sentence gets room, and a number stays on one line with its range."""
+    kind = " class=prose" if len(text) > _LONGEST_NUMBER else " class=number" * text[:1].isdigit()
+    return f"<td{kind}>{escape(text)}</td>"

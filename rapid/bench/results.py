@@ -14,6 +14,17 @@ from rapid.bench.trial import FAULTY, SERVER
 from rapid.errors import RapidError
 
 FAULTS = ("loss-in", "loss-out", "flipflop-in", "flipflop-out")
+BEGIN = {
+    "bootstrap": "released",
+    COLD: "started",
+    "crash": "killed",
+    "freeze": "killed",
+    "churn": "restart",
+    **dict.fromkeys((*FAULTS, *NOISE), "struck"),
+}
+"""The moment at which the clock of each experiment starts."""
+DURATIONS = ("bootstrap_seconds", "crash_seconds")
+"""The quantities for which a timeout gives a lower bound; see :func:`measure_wait`."""
 BUSY = 10.0
 """The percentage of the machine above which other programs distort the times."""
 _NOTICEABLE = 0.1
@@ -229,6 +240,20 @@ TIMES: dict[str, Callable[[Run], list[Time]]] = {
 def compute_values(run: Run) -> Values:
     """Return the numbers of a run: those that a script has stored, or those that its observations give."""
     return run.measurements or (VALUES[run.experiment](run) if run.experiment in VALUES else {})
+
+
+def measure_wait(run: Run) -> float | None:
+    """Return the seconds that a bootstrap or a removal had taken when it timed out.
+
+    Return None for any other run: a process that has ended says nothing about the time that it needs.
+    """
+    if run.experiment not in ("bootstrap", COLD, "crash", "freeze"):
+        return None
+    begin, end = run.at(BEGIN[run.experiment]), run.at("failed")
+    if begin is None or end is None or not (run.problem or "").startswith("timed out"):
+        return None
+    # the last view may have come between the timeout and its record
+    return min([end.at - begin.at, *_last("", TIMES[run.experiment](run)).values()])
 
 
 def _last(name: str, times: Sequence[Time]) -> Values:

@@ -12,7 +12,7 @@ from rapid.bench.experiments import START
 from rapid.bench.layout import Layout
 from rapid.bench.origin import Circumstances
 from rapid.bench.phases import name_outcome, split_sequences
-from rapid.bench.results import TIMES, Values, compute_values, is_disturbed
+from rapid.bench.results import TIMES, Values, compute_values, is_disturbed, measure_wait
 from rapid.bench.runs import Run, Time
 from rapid.bench.store import FAILED, MISSING, OK, SPOILED
 from rapid.bench.virtual import CAVEATS
@@ -117,6 +117,12 @@ class Cell:
         """The times of all processes in the used runs, and in the failed ones."""
         runs = (*self.used, *(run for run in self.runs if run.outcome == FAILED))
         return [time for run in runs for time in TIMES[run.experiment](run)]
+
+    @cached_property
+    def waits(self) -> list[float]:
+        """The seconds after which each run timed out; empty unless all runs did."""
+        waits = [wait for run in self.counted if (wait := measure_wait(run))]
+        return waits if len(waits) == len(self.counted) else []
 
     def column(self, name: str) -> list[float]:
         """Return one result from each used run that has it."""

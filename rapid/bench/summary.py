@@ -1,4 +1,4 @@
-"""The first table of a report: the best system of each experiment, and every failed or disturbed run."""
+"""The summary table of a report: the best system of each experiment, and every failed or disturbed run."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from statistics import median
 
 from rapid.bench.comparison import Pair, find_headline
 from rapid.bench.sections import Cell, Conditions, Section, tell_apart
-from rapid.bench.tables import NOTHING, find_title, spread
+from rapid.bench.tables import NOTHING, find_title, format_number, spread
 
 HEADER = (
     *("experiment", "conditions", "N", "measured", "best", "median", "next", "median"),
@@ -30,8 +30,10 @@ def summary(sections: Sequence[Section]) -> tuple[Sequence[str], list[list[str]]
         for nodes in sorted({cell.nodes for cell in section.cells}):
             cells = [cell for cell in section.cells if cell.nodes == nodes]
             ranked = [cell for cell in cells if cell.column(name) and any(run.is_real for run in cell.runs)]
-            failures = {cell: _count_failures(cell, section, sections) for cell in ranked}
+            failures = {cell: _count_failures(cell, section, sections) for cell in cells}
             ranked.sort(key=lambda cell: (truediv(*failures[cell]), median(cell.column(name))))
+            if ranked:
+                ranked += [cell for cell in cells if cell.waits and cell.runs[0].is_real]
             trouble = "; ".join(f"{cell.label}: {cell.trouble}" for cell in cells if cell.trouble)
             if ranked or trouble:
                 title = find_title(name) if ranked else NOTHING
@@ -64,7 +66,7 @@ def _lead(ranked: Sequence[Cell], name: str, failures: Mapping[Cell, tuple[int, 
         limits = ", counting other limits" * (runs > len(cell.counted))
         yield from (
             cell.label + f" ({failed} of {runs} failed{limits})" * bool(failed),
-            spread(cell.column(name)),
+            f"over {format_number(min(cell.waits))}" if cell.waits else spread(cell.column(name)),
         )
     if len(ranked) < 2:
         yield from [""] * (7 - 2 * len(ranked))
