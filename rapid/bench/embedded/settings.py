@@ -10,6 +10,9 @@ from typing import Any
 
 import rapid
 
+LONGEST = 86_000.0
+"""The settings accept less than a day."""
+
 
 def parse_changes(texts: Iterable[str]) -> dict[str, Any]:
     """Return the settings in the ``NAME=VALUE`` of ``--set``, each with the type of its default."""
@@ -28,8 +31,9 @@ def slow_settings(factor: float, patience: float, changes: Mapping[str, Any] | N
         name: value * factor if isinstance(value, float) else value for name, value in usual.items()
     }
     if "join_timeout" not in changes:
-        # the settings accept less than a day
-        slowed["join_timeout"] = max(slowed["join_timeout"], min(patience, 86_000.0))
+        slowed["join_timeout"] = max(slowed["join_timeout"], min(patience, LONGEST))
+    if "rejoin_damping" in slowed:  # this module also runs in releases that lack it
+        slowed["rejoin_damping"] = min(slowed["rejoin_damping"], LONGEST)
     return rapid.Settings.lan(**slowed)
 
 
