@@ -22,7 +22,7 @@ JOBS ?= 2
 OTHER_TESTS ?= tests/overlay tests/proto tests/detection/test_monitor.py tests/detection/test_cut_detector.py \
 	tests/protocol/test_node.py tests/protocol/join/test_join_attempt.py tests/protocol/epoch/test_gossip.py \
 	tests/protocol/clusters/test_leaving.py tests/protocol/recovery/test_merge.py tests/simulation/test_world.py \
-	tests/test_calling.py tests/runtime/test_subscription.py \
+	tests/test_calling.py tests/runtime/test_subscription.py tests/runtime/test_shutdowns.py \
 	tests/runtime/test_cluster.py tests/runtime/test_feed.py tests/runtime/test_loop_thread.py \
 	tests/test_grpc_import.py tests/runtime/test_ordinary_end.py tests/test_blocking.py tests/test_log.py \
 	tests/transport/tls tests/cli/test_certs.py tests/test_values.py tests/views/test_view.py \

@@ -13,12 +13,11 @@ from uuid import uuid4
 
 import grpc
 import pytest
-from grpc_tools import protoc
 
 import rapid
 from rapid.integrations.grpc_channel import FollowingChannel
 from tests.support.ports import free_port
-from tests.support.processes import started_on_loop
+from tests.support.processes import run_command, started_on_loop
 from tests.support.waiting import until
 
 from .clusters import ANY, LOCAL
@@ -41,7 +40,8 @@ PINGS = [
 def generated(tmp_path_factory):
     folder = tmp_path_factory.mktemp("generated")
     outputs = f"--python_out={folder}", f"--grpc_python_out={folder}"
-    assert protoc.main(["protoc", f"-I{HERE}", *outputs, "echo.proto"]) == 0
+    # in a process of its own, because its copy of protobuf collides with that of OR-tools
+    run_command(sys.executable, "-m", "grpc_tools.protoc", f"-I{HERE}", *outputs, "echo.proto")
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(folder)
         return SimpleNamespace(
