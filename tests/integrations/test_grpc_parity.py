@@ -40,6 +40,7 @@ PINGS = [
 def generated(tmp_path_factory):
     folder = tmp_path_factory.mktemp("generated")
     outputs = f"--python_out={folder}", f"--grpc_python_out={folder}"
+    pytest.importorskip("grpc_tools")
     # in a process of its own, because its copy of protobuf collides with that of OR-tools
     run_command(sys.executable, "-m", "grpc_tools.protoc", f"-I{HERE}", *outputs, "echo.proto")
     with pytest.MonkeyPatch.context() as patch:

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import rapid
-from rapid.bench.peers import PEERS
 
 
 def bench(directory: str, arguments: str) -> subprocess.CompletedProcess[str]:
     command = [str(Path(sys.executable).parent / "rapid"), "bench", *arguments.split()]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    variables = os.environ | {"XDG_CACHE_HOME": directory}
+    done = subprocess.run(command, cwd=directory, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done
 
@@ -21,13 +22,14 @@ def bench(directory: str, arguments: str) -> subprocess.CompletedProcess[str]:
 def main() -> None:
     assert "site-packages" in Path(rapid.__file__).parts, "this is the checkout, not the installed package"
     with TemporaryDirectory() as directory:
-        run = bench(directory, "run bootstrap --nodes 3 --runs 1 --settle 2.5 --peers all")
-        assert f"3 ok, {len(PEERS) - 3} missing" in run.stdout, run.stdout
-        assert "missing: memberlist: needs a source checkout" in run.stderr, run.stderr
+        peers = "rapid,rapid-embedded,kinship-raised,zookeeper"  # memberlist would need Go, and a minute
+        run = bench(directory, f"run bootstrap --nodes 3 --runs 1 --settle 2.5 --peers {peers}")
+        assert "3 ok, 1 missing" in run.stdout, run.stdout
+        assert "missing: zookeeper: needs a source checkout" in run.stderr, run.stderr
         assert "settling" in run.stderr, f"no progress was shown: {run.stderr}"
         bench(directory, "report")
         page = Path(directory, "bench-report", "index.html").read_text(encoding="utf-8")
-        for expected in ("<svg", "rapid-embedded", "needs a source checkout"):
+        for expected in ("<svg", "times as long", "kinship-raised", "needs a source checkout"):
             assert expected in page, f"the report lacks {expected!r}"
         compared = bench(directory, "compare bench.sqlite bench.sqlite").stdout
         assert "seconds until all see all" in compared, compared
