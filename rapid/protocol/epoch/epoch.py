@@ -10,7 +10,6 @@ from rapid.consensus.quorum import classic_quorum
 from rapid.consensus.statements import NO_RANK
 from rapid.detection.alert import Alert, AlertReason, Status
 from rapid.detection.alert_rules import MAX_SWEEPERS, split_by_observer
-from rapid.detection.backoff import backoff
 from rapid.detection.cut_detector import CutDetector
 from rapid.detection.subject_reports import SubjectReports, process_of, ring_bits
 from rapid.overlay.configuration import Configuration
@@ -30,6 +29,7 @@ from rapid.protocol.epoch.pre_vote import PreVote
 from rapid.protocol.epoch.proposer import Proposer
 from rapid.protocol.epoch.quorum_check import QuorumCheck
 from rapid.protocol.epoch.reinforcement import Reinforcement
+from rapid.protocol.epoch.resend import ResendBackoff
 from rapid.protocol.epoch.resumption import Resumption
 from rapid.protocol.epoch.sweep import Sweep
 from rapid.protocol.epoch.timer import Timed, Timer, earliest
@@ -124,8 +124,7 @@ class Epoch:
         if configuration.all_vote and configuration.size > MAX_SWEEPERS:
             sweeps = False  # members rarely lack observers there, and the probes burden busy machines
         self._sweep = Sweep(configuration, me, settings) if sweeps else None
-        self._resent, self._resend_at = 0, -inf
-        """How often this non-voter has resent its latest reports, and when it may do so again."""
+        self._resend = ResendBackoff(configuration, settings)
         self._resumption: Resumption | None = None
         self._timers = self._list_timers()
 
@@ -399,7 +398,7 @@ class Epoch:
             self._evaluate(now)
         if self._proposer.end_delay(now):
             self._evaluate(now)
-        if self._proposer.hurry(now):
+        if self._proposer.release_routine_changes(now):
             self._evaluate(now)
         joiners = self._reinforce(now) if now >= self._reinforcement.due else ()
         if self._proposer.expire_joiners(now):
@@ -407,8 +406,9 @@ class Epoch:
         if self.agreement.wake(now):
             self._quorum_check.classic_round(now)
         if self.decided is None:
-            self._run_quorum_check(now)
-            self._quorum_check.look(now)
+            self._probe_voters(now)
+            self._sync_with_random_voter(now)
+            self._quorum_check.update_verdict(now)
             self._advance_sweep(now)
         if self._resumption is not None:
             self._resumption.wake(self.configuration, now)
@@ -446,7 +446,7 @@ class Epoch:
         elif (new := self.detector.add(alert)) is not None:
             if alert.subject not in self._crowd:
                 self.gossip.append(new, source, now)
-            self._resent, self._resend_at = 0, -inf
+            self._resend.reset()
             self._proposer.on_alert(new, now)
             if new.reason is AlertReason.REFUSED and self.votes:
                 self._reinforcement.on_refusal(now)
@@ -538,30 +538,29 @@ class Epoch:
         reason = AlertReason.UNSTATED if revision % 2 else AlertReason.SILENT
         self.batch.add(Alert(self._me, subject, Status.UNREACHABLE, 1 << index, reason, revision), now)
 
-    def _run_quorum_check(self, now: float) -> None:
-        """Run the quorum check's due steps: probe sampled voters, and sync with a random one."""
-        if self.pre_vote.deadline.fires(now) and not self._quorum_check.is_overloaded(now):
-            self._quorum_check.unreachable(self.pre_vote.unheard, now)
-        sample = (*self._quorum_check.draw_sample(now), *self._proposer.departures.wake(now))
-        sample += (*self.pre_vote.wake(now),)
-        for endpoint in (*sample, *self._quorum_check.draw_failing(self.detector, now)):
-            voter = self.configuration.participant(endpoint)
-            assert voter is not None, "voters are members"
-            self._context.probe(voter, self._quorum_check.number)
-        other = self._quorum_check.draw(self.detector, now)
+    def _probe_voters(self, now: float) -> None:
+        """Probe the voters whose answers the quorum check, a departure or the pre-vote is waiting for."""
+        check = self._quorum_check
+        if self.pre_vote.deadline.fires(now) and not check.is_overloaded(now):
+            check.unreachable(self.pre_vote.unheard, now)
+        asked = *check.choose_awaited(now), *self._proposer.departures.wake(now), *self.pre_vote.wake(now)
+        for voter in (*asked, *check.choose_failing(self.detector, now)):
+            self._probe_voter(voter)
+
+    def _sync_with_random_voter(self, now: float) -> None:
+        """Send this epoch's entries to a random voter, if the quorum check asks for that."""
+        other = self._quorum_check.choose_sync_peer(self.detector, now)
         if other is None:
             return
         self._stats["random_syncs"] += 1
         if self._convergecast is not None:
             self._convergecast.on_quorum_check(now)
-        # no digest reveals that a non-voter's report or withdrawal was lost, so it resends all of them
-        if self.votes or (self.gossip.count and now >= self._resend_at):
+        if self.votes or (self.gossip.count and self._resend.take_turn(now)):
             self._context.outbox.send(other, self.gossip.full_state(complete=self.votes))
-            longest = audience.longest_pause(self.configuration, self._settings)
-            self._resend_at = now + backoff(self._settings.probe_interval, self._resent, longest)
-            self._resent += 1
         if not self.votes or self.quorum_lost:
-            # it need not answer with the reports of all others, and may have been replaced
-            voter = self.configuration.participant(other)
-            assert voter is not None, "voters are members"
-            self._context.probe(voter, self._quorum_check.number)
+            self._probe_voter(other)  # it may send no reports in return, or may have been replaced
+
+    def _probe_voter(self, endpoint: Endpoint) -> None:
+        voter = self.configuration.participant(endpoint)
+        assert voter is not None, "voters are members"
+        self._context.probe(voter, self._quorum_check.number)

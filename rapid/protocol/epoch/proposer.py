@@ -149,7 +149,7 @@ class Proposer:
         """End the delay of the proposal, or the wait for a silent heir, if it is time to."""
         return self._delay.fires(now) | self.departures.pass_over_heirs(now)
 
-    def hurry(self, now: float) -> bool:
+    def release_routine_changes(self, now: float) -> bool:
         """Let the updates and writes pass the unstable subjects, if it is time to."""
         if not self._routine_timeout.fires(now):
             return False

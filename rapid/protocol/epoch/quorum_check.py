@@ -70,7 +70,7 @@ class QuorumCheck:
         self.cluster_ended = False
         """Whether so many voters have ended that this configuration can never have a quorum again."""
         self.due = inf
-        """When to call :meth:`look` and the methods that draw voters."""
+        """When to call :meth:`update_verdict` and the methods that choose voters."""
 
     @property
     def awaits_majority(self) -> bool:
@@ -107,7 +107,7 @@ class QuorumCheck:
         self.cluster_ended = self._roll.has_ended
         self.lost |= self.cluster_ended
 
-    def draw_failing(self, detector: CutDetector, now: float) -> Sequence[Endpoint]:
+    def choose_failing(self, detector: CutDetector, now: float) -> Sequence[Endpoint]:
         """Draw some of the voters that seem to have failed, to find out whether they have ended."""
         if now < self._search_at:
             return ()
@@ -195,7 +195,7 @@ class QuorumCheck:
         if self._proposal is not None and self._configuration.votes(voter):
             self._answered.add(voter)
 
-    def draw(self, detector: CutDetector, now: float) -> Endpoint | None:
+    def choose_sync_peer(self, detector: CutDetector, now: float) -> Endpoint | None:
         """Draw the voter to exchange state with, if it is time to."""
         if now < self._sync.due:
             return None
@@ -209,7 +209,7 @@ class QuorumCheck:
         self._reschedule()
         return drawn
 
-    def draw_sample(self, now: float) -> Sequence[Endpoint]:
+    def choose_awaited(self, now: float) -> Sequence[Endpoint]:
         """Draw the voters to probe, if a majority is awaited and it is time to."""
         if now < self._probe_at:
             return ()
@@ -220,7 +220,7 @@ class QuorumCheck:
             self.silent.setdefault(voter, now)
         return sample
 
-    def look(self, now: float) -> None:
+    def update_verdict(self, now: float) -> None:
         """Update ``lost``, if it is time to."""
         if now >= self._look_at:
             self._look_at, self._was_leased = self._update(now), False

@@ -44,15 +44,15 @@ class Checked:
         check = self.check
         while check.due <= until:
             now = check.due
-            probed = [*check.draw_sample(now), *check.draw_failing(self.detector, now)]
+            probed = [*check.choose_awaited(now), *check.choose_failing(self.detector, now)]
             if probed:
                 self.probed.append((now, frozenset(probed)))
-            if (drawn := check.draw(self.detector, now)) is not None:
+            if (drawn := check.choose_sync_peer(self.detector, now)) is not None:
                 self.exchanged.append((now, drawn))
                 probed.append(drawn)
             for endpoint in self.alive.intersection(probed):
                 check.on_heard(endpoint, now)
-            check.look(now)
+            check.update_verdict(now)
 
     def report(self, *endpoints: Endpoint) -> None:
         """All observers report these members as failed."""
